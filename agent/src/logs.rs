@@ -11,7 +11,7 @@ use vp_proto::v1::{LogPart, ReadLog};
 
 use crate::settings::Settings;
 use crate::slot::Slot;
-use crate::supervisor::systemd::{role_unit, volume_unit, watchdog_unit};
+use crate::unit_names::{role_unit, volume_unit, watchdog_unit};
 
 /// The size limit of a part, so that messages stay small.
 const PART_BYTES: u64 = 64 * 1024;

@@ -13,10 +13,10 @@ use vp_proto::metrics::Exporter;
 use vp_proto::v1::{NodeMeasures, SlotObservation};
 
 use crate::clock::Instant;
+use crate::process_tree::{self, Stat};
 use crate::sample::page_bytes;
 use crate::shared::Shared;
 use crate::slot::Slot;
-use crate::supervisor::process_tree::{self, Stat};
 
 struct Metrics {
     shared: Arc<Shared>,

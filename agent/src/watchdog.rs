@@ -17,7 +17,7 @@ pub mod reaper;
 
 use std::fs;
 use std::io;
-use std::os::fd::{AsFd, AsRawFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
@@ -35,8 +35,7 @@ use nix::unistd::{Pid, getpid, getppid};
 use sd_notify::NotifyState;
 
 use crate::clock::Instant;
-use crate::supervisor::End;
-use crate::supervisor::process_tree::{ProcessTree, SLOT_ENV, of_unit, pidfd, stat};
+use crate::process_tree::{End, ProcessTree, SLOT_ENV, of_unit, pidfd, stat};
 
 /// The running binary, even if its file was replaced by an upgrade: the watchdog has the same
 /// version as the agent that started it, and the reaper the same as the watchdog.
@@ -106,7 +105,7 @@ pub fn run(options: &Options) -> Result<End, WatchdogError> {
         leader_start: stat(own_pid.as_raw()).map_or(0, |stat| stat.start),
         mark: std::env::var(SLOT_ENV).unwrap_or_default(),
     };
-    let mut reaper = reaper::start(&options.slot, &tree)?;
+    let mut reaper = start_reaper(&options.slot, &tree)?;
     let mut child = None;
     let outcome = spawn(options, own_pid)
         .and_then(|role| watch(child.insert(role), &reaper, &signals, &mut lease));
@@ -311,4 +310,16 @@ pub fn renew(run_dir: &Path, generation: u64, deadline: Instant) -> io::Result<(
     socket.set_nonblocking(true)?;
     let path = format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd());
     socket.send_to(format!("{generation} {}", deadline.0).as_bytes(), path).map(drop)
+}
+
+/// This must be called before the role starts. The reaper's standard input is a pidfd of the
+/// watchdog, so it notices the watchdog's end however early that is. In its own process group it
+/// gets no signals that the role sends to its group.
+fn start_reaper(slot: &str, watchdog: &ProcessTree) -> Result<Child, WatchdogError> {
+    let ended: OwnedFd = pidfd(watchdog.session).map_err(system("open a pidfd of itself"))?;
+    let mut command = Command::new(SELF_EXE);
+    let pid = watchdog.session.to_string();
+    let since = watchdog.leader_start.to_string();
+    command.args(["reaper", "--slot", slot, "--watchdog", &pid, "--since", &since]);
+    command.stdin(ended).process_group(0).spawn().map_err(system("start its reaper"))
 }

@@ -12,7 +12,11 @@ use std::{
 use raft::eraftpb::{Entry, HardState};
 use vp_coordinator::raft::{
     Config,
-    storage::{DiskStore, StorageError, StoreOptions, log::Log},
+    storage::{
+        StorageError,
+        disk::{DiskStore, StoreOptions},
+        log::Log,
+    },
 };
 
 use crate::ledger::{Alone, assert_refused, config, identity};

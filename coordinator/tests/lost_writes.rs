@@ -10,7 +10,7 @@ use std::{
 
 use vp_coordinator::raft::{
     Config,
-    storage::{DiskStore, StoreOptions},
+    storage::disk::{DiskStore, StoreOptions},
 };
 use vp_testkit::lossy;
 

@@ -5,7 +5,11 @@ use std::{fs, io::ErrorKind, os::unix::fs::FileExt as _, path::Path, process::Co
 
 use vp_coordinator::raft::{
     Config, NodeError, RequestError,
-    storage::{DiskStore, Identity, StorageError, StoreOptions, frame},
+    storage::{
+        Identity, StorageError,
+        disk::{DiskStore, StoreOptions},
+        frame,
+    },
 };
 
 use crate::ledger::{Alone, assert_refused, command, config, fill, identity, open_disk};

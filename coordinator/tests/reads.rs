@@ -10,7 +10,9 @@ use std::{
 
 use futures::FutureExt;
 use raft::eraftpb::{Message, MessageType};
-use vp_coordinator::raft::{Node, Outbox, RaftHandle, RequestError, Task, storage::DiskStore};
+use vp_coordinator::raft::{
+    Node, Outbox, RaftHandle, RequestError, Task, storage::disk::DiskStore,
+};
 
 use crate::ledger::{Ledger, command, config, founded, open_disk};
 

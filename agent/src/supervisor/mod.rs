@@ -2,11 +2,9 @@
 //! starts them (`systemd`); on others the agent does (`process`).
 
 pub mod process;
-pub mod process_tree;
 pub mod systemd;
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -15,10 +13,11 @@ use serde::{Deserialize, Serialize};
 use tokio::io::unix::AsyncFd;
 use vp_common::with_causes;
 
-use self::process_tree::{SLOT_ENV, pidfd};
 use crate::clock::Instant;
 use crate::durable::{FileError, make_directory, remove_directory};
 use crate::layout::Layout;
+pub use crate::process_tree::End;
+use crate::process_tree::{SLOT_ENV, pidfd};
 use crate::reconcile::Process;
 use crate::slot::Slot;
 
@@ -89,29 +88,6 @@ pub struct Exit {
     /// How long it ran, as far as known.
     pub ran: std::time::Duration,
     pub end: End,
-}
-
-/// How a process ended.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum End {
-    Exited(i32),
-    Killed(Signal),
-    /// This does not count as a crash.
-    LeaseExpired,
-    NotStarted(String),
-    Unknown,
-}
-
-impl fmt::Display for End {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Exited(code) => write!(f, "exited with code {code}"),
-            Self::Killed(signal) => write!(f, "killed by {signal}"),
-            Self::LeaseExpired => f.write_str("killed because its lease expired"),
-            Self::NotStarted(error) => write!(f, "not started: {error}"),
-            Self::Unknown => f.write_str("ended; its exit code is not known"),
-        }
-    }
 }
 
 #[derive(Debug, Clone, Copy, Default)]

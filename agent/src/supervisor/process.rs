@@ -18,12 +18,12 @@ use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use super::process_tree::{ProcessTree, lives, stat, wants_processor};
 use super::{End, Exit, Status, Supervisor, Unit, ended};
 use crate::clock::Instant;
 use crate::durable::{FileError, make_directory, replace};
 use crate::layout::Layout;
 use crate::logs;
+use crate::process_tree::{ProcessTree, lives, stat, wants_processor};
 use crate::reconcile::Process;
 use crate::slot::Slot;
 use crate::watchdog::{SELF_EXE, SIGNAL_LEASE_EXPIRED};

@@ -2,26 +2,12 @@
 //! slot. So the role and its children die with the watchdog even if no agent runs: the kernel's
 //! parent-death signal only reaches the role's first process, not its children.
 
-use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::process::CommandExt;
-use std::process::{Child, Command};
+use std::os::fd::AsFd;
 
 use nix::poll::{PollFd, PollFlags};
 
-use super::{SELF_EXE, WatchdogError, block_endings, system, wait};
-use crate::supervisor::process_tree::{ProcessTree, SLOT_ENV, pidfd};
-
-/// This must be called before the role starts. The reaper's standard input is a pidfd of the
-/// watchdog, so it notices the watchdog's end however early that is. In its own process group it
-/// gets no signals that the role sends to its group.
-pub(super) fn start(slot: &str, watchdog: &ProcessTree) -> Result<Child, WatchdogError> {
-    let ended: OwnedFd = pidfd(watchdog.session).map_err(system("open a pidfd of itself"))?;
-    let mut command = Command::new(SELF_EXE);
-    let pid = watchdog.session.to_string();
-    let since = watchdog.leader_start.to_string();
-    command.args(["reaper", "--slot", slot, "--watchdog", &pid, "--since", &since]);
-    command.stdin(ended).process_group(0).spawn().map_err(system("start its reaper"))
-}
+use super::{WatchdogError, block_endings, wait};
+use crate::process_tree::{ProcessTree, SLOT_ENV};
 
 /// Waits for the end of the watchdog, whose pidfd is the standard input. Then kills all processes
 /// of the slot except the caller. The watchdog's pid and start time (`since`, ticks since boot)

@@ -58,6 +58,23 @@ pub fn is_healthy(obs: &Observations, id: &SlotId, slot: &Slot) -> bool {
     slot.holder.is_some() && !slot.releasing && obs.phase(id, slot.generation) == Phase::Healthy
 }
 
+/// Fewer exits in a row prove nothing, because a service may repair its files as it fails.
+const EXITS_BEFORE_REBUILD: u32 = 3;
+
+/// Whether a member of a quorum keeps exiting, and its last run blamed the data on its volume.
+pub(crate) fn is_damaged(
+    state: &ClusterState,
+    obs: &Observations,
+    id: &SlotId,
+    slot: &Slot,
+) -> bool {
+    let is_quorum = state.role(id).is_some_and(|role| role.fencing == Fencing::Quorum);
+    let cannot_load = obs.slot(id, slot.generation).is_some_and(|report| {
+        report.has_damaged_data && report.consecutive_exits >= EXITS_BEFORE_REBUILD
+    });
+    is_quorum && slot.volume.is_some() && cannot_load
+}
+
 /// Whether enough members of a role are healthy.
 pub fn serving(state: &ClusterState, obs: &Observations, role: &RoleName) -> bool {
     service(state, obs, role).is_some_and(|service| service.serving)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    groups::read_driver_facts,
+    driver_facts::read_driver_facts,
     model::{ClusterState, Observations},
 };
 

@@ -32,7 +32,7 @@
 //! - `model` has the types. A `Gate` describes something that is wanted and blocked.
 //! - `failure_detector::hangs` records processes that run but do not respond. Their agent starts
 //!   them again. If that does not help, `planner` moves the slot.
-//! - `failure_detector::crash_loops` does the same for processes that keep exiting.
+//! - `crash_loops` does the same for processes that keep exiting.
 //! - `faults` decides that a node is faulty although it sends heartbeats.
 //! - `alarms` finds what an operator should examine, and decides when to notify them.
 //! - `exits` records processes that ended although nobody stopped them.
@@ -48,6 +48,8 @@
 pub mod alarms;
 pub mod apply;
 pub mod coordinators;
+pub mod crash_loops;
+mod driver_facts;
 pub mod ensembles;
 pub mod exits;
 pub mod failure_detector;

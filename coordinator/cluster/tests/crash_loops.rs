@@ -2,7 +2,7 @@
 
 use vp_cluster::{
     Command, EventKind, Group, Phase, VolumeSpace,
-    failure_detector::crash_loops::{RECOVERED_AFTER_MS, RETRY_AFTER_MS},
+    crash_loops::{RECOVERED_AFTER_MS, RETRY_AFTER_MS},
 };
 
 use crate::fixture::{

@@ -2,9 +2,10 @@
 use crate::fixture::{Fixture, slot, spec};
 use vp_cluster::{
     Alarm, AlarmKind, CLUSTER, Generation, Group, ObservedPod, ObservedWorkload, Phase,
-    alarms::{ALARM_DELAY_MS, FIRST_START_ALARM_DELAY_MS, record_unhealthy},
+    alarms::{ALARM_DELAY_MS, record_unhealthy},
+    crash_loops::CRASH_LOOP_EXITS,
     failure_detector::Brake,
-    failure_detector::crash_loops::CRASH_LOOP_EXITS,
+    groups::FIRST_START_ALARM_DELAY_MS,
     health::{
         Coordinators, Health, LOW_DISK_BYTES, Service, evaluate_health, service, serving, tolerates,
     },

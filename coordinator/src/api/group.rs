@@ -1,4 +1,4 @@
-//! Status and changes of the coordinators' group, and snapshots of the cluster state.
+//! Status and changes of the coordinators' group.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,10 +10,9 @@ use tonic::Status;
 use vp_cluster::{
     ClusterState, Command, CoordinatorChange, CoordinatorSlot, Member, MemberId, MemberState, Zone,
 };
-use vp_common::snapshot::{FORMAT, Header, sha256};
 use vp_proto::v1;
 
-use super::{limits::ASKED_EVERY, mutations::Mutation, not_done};
+use super::{limits::ASKED_EVERY, mutations::Mutation};
 use crate::{leader::Leader, raft::peers::identify, trust::Trust};
 
 /// Cached answers of the other coordinators: concurrent callers share one request to each, and its
@@ -143,22 +142,4 @@ pub fn change_coordinators(
         Command::Coordinators(CoordinatorChange::SetSlots { slots }),
         note,
     ))
-}
-
-/// Encodes the current state, confirmed by a quorum, with its log index.
-pub async fn snapshot(leader: &Leader) -> Result<v1::SavedSnapshot, Status> {
-    let state = leader.current().await.map_err(|error| not_done(leader, error))?;
-    let internal = |error: serde_json::Error| Status::internal(error.to_string());
-    let bytes = serde_json::to_vec(&*state).map_err(internal)?;
-    let header = Header {
-        format: FORMAT,
-        cluster: leader.settings.user_data.cluster.clone(),
-        cluster_id: leader.cluster_id.clone(),
-        index: state.revision.0,
-        term: leader.raft.status().term,
-        saved_unix_ms: (leader.unix_ms)(),
-        sha256: sha256(&bytes),
-    };
-    let lines = [serde_json::to_vec(&header).map_err(internal)?, bytes, Vec::new()];
-    Ok(v1::SavedSnapshot { file: lines.join(&b'\n') })
 }

@@ -23,6 +23,7 @@ use super::{
     wire::{wire_event, wire_gate, wire_health, wire_leave, wire_lifecycle},
 };
 use crate::{
+    controllers::snapshots::take_snapshot,
     leader::{
         Leader,
         control::ClusterReport,
@@ -339,7 +340,9 @@ impl Operators for OperatorsApi {
     }
 
     async fn save_snapshot(&self, _: Request<v1::SaveSnapshotRequest>) -> Reply<v1::SavedSnapshot> {
-        Ok(Response::new(group::snapshot(&self.leader).await?))
+        let file = take_snapshot(&self.leader).await;
+        let file = file.map_err(|error| not_done(&self.leader, error))?;
+        Ok(Response::new(v1::SavedSnapshot { file }))
     }
 }
 

@@ -2,8 +2,10 @@
 //! so it stays when that is archived.
 
 use std::{
+    collections::BTreeMap,
     fs,
     io::{self, ErrorKind},
+    net::SocketAddr,
     path::{Path, PathBuf},
 };
 
@@ -12,11 +14,34 @@ use ring::rand::{SystemRandom, generate};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use super::{BootstrapError, MemberIdentity, record::ClusterRecord};
+use super::{error::BootstrapError, record::ClusterRecord};
 use crate::{
-    raft::storage::{DiskStore, Identity, StorageError, Store as _, StoreOptions, identity},
+    raft::storage::{
+        Identity, StorageError, Store as _,
+        disk::{DiskStore, StoreOptions},
+        identity,
+    },
     state_machine::encode,
 };
+
+/// This instance's membership.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberIdentity {
+    /// The cluster's name and incarnation.
+    pub cluster_id: String,
+    /// The sealed record of that incarnation.
+    pub record: ClusterRecord,
+    pub member: u64,
+    /// The other members' addresses at the start, until the replicated state replaces them.
+    pub members: BTreeMap<u64, SocketAddr>,
+}
+
+impl MemberIdentity {
+    /// Returns the identity stored in the data directory.
+    pub fn identity(&self) -> Identity {
+        Identity { cluster: self.cluster_id.clone(), member: self.member }
+    }
+}
 
 /// This file marks the log of a member whose state differs from the majority's.
 const DIVERGED: &str = "differs";

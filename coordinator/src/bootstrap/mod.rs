@@ -11,57 +11,29 @@
 //! docs/internals/coordinators.md.
 
 pub mod disk;
+mod error;
 pub mod join_client;
 pub mod record;
 pub mod saved_snapshot;
 
-use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use raft::eraftpb::Snapshot;
-use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 use vp_cluster::{CoordinatorSlot, Zone, apply::version};
 use vp_common::{ports::COORDINATOR_PORT, user_data::Coordinator, with_causes};
 
+pub use self::{disk::MemberIdentity, error::BootstrapError};
 use self::{
     disk::{Disk, IdentityFile, Stage},
     join_client::{Join, Joined},
-    record::{ClusterRecord, FounderDisk, RecordError, RecordStore, Validity},
+    record::{ClusterRecord, FounderDisk, RecordStore, Validity},
 };
-use crate::{
-    raft::{
-        RaftHandle,
-        storage::{self, StorageError},
-    },
-    settings::Settings,
-};
+use crate::{raft::RaftHandle, settings::Settings};
 
 /// A member reads the cluster record only this often, because an idle cluster should make few
 /// requests to S3. A restore waits for two of them.
 pub const RECORD_INTERVAL: Duration = Duration::from_secs(20);
-
-#[derive(Debug, thiserror::Error)]
-pub enum BootstrapError {
-    #[error("this coordinator cannot use its disk; if that lasts, terminate the instance")]
-    Disk(#[from] StorageError),
-    #[error("the operating system provides no random numbers")]
-    NoRandomness,
-    #[error(
-        "the state in {directory} differed from the majority's, so this coordinator must not \
-         serve; terminate the instance, its successor copies the majority's state"
-    )]
-    Diverged { directory: PathBuf },
-    #[error("this disk belongs to cluster {found:?}, not to {wanted:?}")]
-    OtherCluster { found: String, wanted: String },
-    #[error(
-        "the cluster uses `apply` rules of version {found}, \
-         but this binary knows only versions up to {known}: start a newer binary"
-    )]
-    Newer { found: u32, known: u32 },
-    /// The only error that a retry can fix.
-    #[error(transparent)]
-    Record(#[from] RecordError),
-}
 
 /// This instance, as its user data describe it.
 pub struct InstanceInfo {
@@ -95,25 +67,6 @@ impl InstanceInfo {
                 + Duration::from_millis(data.lease_ms + data.lease_ms / 100 + 250),
             again: Duration::from_secs(1),
         }
-    }
-}
-
-/// This instance's membership.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MemberIdentity {
-    /// The cluster's name and incarnation.
-    pub cluster_id: String,
-    /// The sealed record of that incarnation.
-    pub record: ClusterRecord,
-    pub member: u64,
-    /// The other members' addresses at the start, until the replicated state replaces them.
-    pub members: BTreeMap<u64, SocketAddr>,
-}
-
-impl MemberIdentity {
-    /// Returns the identity stored in the data directory.
-    pub fn identity(&self) -> storage::Identity {
-        storage::Identity { cluster: self.cluster_id.clone(), member: self.member }
     }
 }
 

@@ -3,6 +3,7 @@
 //! round compares the state with AWS and takes the next step. Every call may be repeated.
 
 mod stuck_volumes;
+mod transitions;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,7 +25,7 @@ use vp_common::ports::KAFKA_PORT;
 
 use vp_proto::v1::{self, Phase};
 
-use self::stuck_volumes::Transitions;
+use self::transitions::Transitions;
 use super::region::Region;
 use crate::leader::Leader;
 

@@ -10,8 +10,9 @@ use vp_aws::s3::ObjectStore;
 use vp_cluster::{ExternalText, Revision};
 use vp_common::clock::moment;
 use vp_common::keys::{LATEST_SNAPSHOT, SNAPSHOTS};
+use vp_common::snapshot::{FORMAT, Header, sha256};
 
-use crate::{api::group, leader::Leader};
+use crate::{leader::Leader, raft::RequestError, state_machine::encode};
 
 const COPY_INTERVAL: Duration = Duration::from_secs(3600);
 /// A change is saved within this time.
@@ -70,7 +71,7 @@ impl Snapshots {
     /// cannot replace a newer snapshot.
     async fn save_latest(&self) -> anyhow::Result<()> {
         let etag = self.store.find(&self.bucket, LATEST_SNAPSHOT).await?.map(|(_, etag)| etag);
-        let file = group::snapshot(&self.leader).await?.file;
+        let file = take_snapshot(&self.leader).await?;
         let write = self.store.put_if(&self.bucket, LATEST_SNAPSHOT, etag.as_deref(), file.into());
         ensure!(write.await?, "another coordinator has saved one meanwhile");
         Ok(())
@@ -78,10 +79,27 @@ impl Snapshots {
 
     /// Returns the key, for example `snapshots/2026-11-23-20-15-04.snapshot`.
     async fn save_copy(&self) -> anyhow::Result<String> {
-        let file = group::snapshot(&self.leader).await?.file;
+        let file = take_snapshot(&self.leader).await?;
         let now = moment((self.leader.unix_ms)()).replace([' ', ':'], "-");
         let key = format!("{SNAPSHOTS}{}.snapshot", now.split('.').next().unwrap_or_default());
         self.store.put(&self.bucket, &key, file.into(), "application/jsonl").await?;
         Ok(key)
     }
+}
+
+/// Encodes the current state, confirmed by a quorum, with its log index.
+pub async fn take_snapshot(leader: &Leader) -> Result<Vec<u8>, RequestError> {
+    let state = leader.current().await?;
+    let bytes = encode(&*state);
+    let header = Header {
+        format: FORMAT,
+        cluster: leader.settings.user_data.cluster.clone(),
+        cluster_id: leader.cluster_id.clone(),
+        index: state.revision.0,
+        term: leader.raft.status().term,
+        saved_unix_ms: (leader.unix_ms)(),
+        sha256: sha256(&bytes),
+    };
+    let lines = [encode(&header), bytes, Vec::new()];
+    Ok(lines.join(&b'\n'))
 }

@@ -8,7 +8,9 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 use vp_cluster::{
     Alarm, AlarmKind, CLUSTER, ClusterState, Command, EventKind, Gate, Group, Observations, Spec,
-    alarms, exits,
+    alarms,
+    coordinators::resize,
+    crash_loops, exits,
     failure_detector::{self, Brake, hangs},
     groups,
     health::{self, Coordinators, Health},
@@ -132,7 +134,7 @@ impl Control {
             {
                 let observed = &mut self.leader.external.lock().observed;
                 failure_detector::record_brake(&state, &obs, &mut observed.brake_history);
-                failure_detector::crash_loops::record(&state, &obs, &mut observed.crash_loops);
+                crash_loops::record(&state, &obs, &mut observed.crash_loops);
                 alarms::record_unhealthy(&state, &obs, &mut observed.unhealthy_since_ms);
                 groups::update_timers(&state, &obs, &mut observed.scaling);
             }
@@ -190,7 +192,7 @@ impl Control {
         let report = ClusterReport {
             brake: result.brake.clone(),
             gates: result.gates.clone(),
-            alarms: crate::alarms::update(&self.leader, state, obs, result),
+            alarms: update_alarms(&self.leader, state, obs, result),
         };
         let previous = self.report.send_replace(report.clone());
         self.record_brake_change(&previous.brake, &report.brake, obs).await;
@@ -291,4 +293,51 @@ impl Control {
             since.entry(slot).or_insert(now_ms);
         }
     }
+}
+
+/// Updates the tracker, and returns the alarms that operators see, causes before their effects.
+fn update_alarms(
+    leader: &Leader,
+    state: &ClusterState,
+    obs: &Observations,
+    result: &ReconcileResult,
+) -> Vec<Alarm> {
+    let user_data = &leader.settings.user_data;
+    // A new leader has not received every heartbeat yet.
+    if obs.now_ms.saturating_sub(obs.leading_since_ms) < user_data.lease_ms {
+        return Vec::new();
+    }
+
+    let unix_ms = (leader.unix_ms)();
+    let expiries_s = leader.certificates.list_expiries_s(state.nodes.keys());
+    let lifetime_s = user_data.trust.certificate_lifetime_s;
+    let expiring =
+        alarms::find_expiring_certificates(state, &expiries_s, lifetime_s, unix_ms / 1000);
+    let ec2 = leader.external.ec2_alarm(obs.now_ms);
+
+    let mut external = leader.external.lock();
+    let gates = [result.gates.as_slice(), &external.coordinator_gates].concat();
+    let memory = &mut external.alarms;
+    let s3 = memory.s3_reads.find_alarm().or_else(|| memory.s3_writes.find_alarm());
+
+    let mut conditions = Vec::new();
+    conditions.extend(alarms::find_brake_alarm(&result.brake));
+    conditions.extend(s3.map(|kind| Alarm::new("S3", kind)));
+    conditions.extend(ec2.map(|kind| Alarm::new("EC2", kind)));
+    conditions.extend(alarms::find_coordinator_alarms(state, obs));
+    conditions.extend(expiring);
+    conditions.extend(alarms::find_low_volumes(state, obs));
+    conditions.extend(alarms::active_alarms(state, obs));
+    conditions.extend(alarms::find_pod_alarms(state, obs));
+    conditions.extend(resize::alarm(state));
+    conditions.extend(alarms::find_blocked_resizes(state, &gates));
+    conditions.extend(memory.stalled_queues.clone());
+
+    if let Some(error) = memory.snapshot_error.clone() {
+        conditions.push(Alarm::new(CLUSTER, AlarmKind::SnapshotOld { error }));
+    }
+    if std::mem::take(&mut memory.is_test_requested) {
+        conditions.push(Alarm::new(CLUSTER, AlarmKind::Test));
+    }
+    memory.tracker.update(conditions, obs.now_ms, unix_ms)
 }

@@ -7,11 +7,25 @@ use std::{
 };
 
 use vp_cluster::{
-    AlarmKind, ExternalText, Gate, MemberId, NodeId, Observations, exits::ExitLimits,
+    Alarm, AlarmKind, ExternalText, Gate, MemberId, NodeId, Observations,
+    alarms::{AlarmTracker, S3Probes},
+    exits::ExitLimits,
     recovery_events::SlotStarts,
 };
 
-use crate::alarms::AlarmMemory;
+/// The leader's memory about alarms, for one term.
+#[derive(Default)]
+pub struct AlarmMemory {
+    pub tracker: AlarmTracker,
+    /// Why the last attempt to save a snapshot has failed, if it has.
+    pub snapshot_error: Option<ExternalText>,
+    /// `vpctl alarms test` raises an alarm for one round, which the tracker then keeps firing.
+    pub is_test_requested: bool,
+    /// The writes of the status record that have failed in a row.
+    pub s3_writes: S3Probes,
+    pub s3_reads: S3Probes,
+    pub stalled_queues: Vec<Alarm>,
+}
 
 /// EC2 calls fail or are throttled now and then, so only a failure that lasts is an alarm.
 pub const EC2_ALARM_DELAY_MS: u64 = 15_000;

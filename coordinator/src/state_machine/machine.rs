@@ -11,10 +11,7 @@ use vp_cluster::{
     apply::{coordinators, requests, version},
 };
 
-use super::{
-    encode,
-    state_hash::{HashHistory, Reached},
-};
+use super::state_hash::{HashHistory, Reached, encode};
 use crate::raft::Machine;
 
 /// A command as the log carries it.

@@ -7,11 +7,18 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
+use serde::Serialize;
 use tokio::sync::watch;
 use vp_cluster::ClusterState;
 use vp_proto::v1::IdentifyResponse;
 
 use crate::raft::peers::{Hashed, StateHash};
+
+/// Encodes plain values, which cannot fail. If it failed nevertheless, the panic would stop the
+/// member: an empty snapshot must not replace the cluster's state.
+pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).unwrap_or_else(|error| panic!("the state cannot be encoded: {error}"))
+}
 
 /// The number of log entries between checkpoints, which must be the same in all binaries.
 const CHECKPOINT_INTERVAL: u64 = 256;
@@ -23,7 +30,7 @@ pub type Reached = (u64, Arc<ClusterState>, HashHistory);
 
 /// Returns the first 8 bytes of the SHA-256 of the state's snapshot.
 pub fn hash(state: &ClusterState) -> u64 {
-    let digest = ring::digest::digest(&ring::digest::SHA256, &super::encode(state));
+    let digest = ring::digest::digest(&ring::digest::SHA256, &encode(state));
     digest.as_ref().first_chunk().map_or(0, |first| u64::from_be_bytes(*first))
 }
 

@@ -15,7 +15,10 @@ use vp_coordinator::{
     bootstrap::saved_snapshot::initial,
     raft::{
         Config, Machine, Node, NodeError, Outbox, RaftHandle, Status, start,
-        storage::{DiskStore, Identity, Store as _, StoreOptions},
+        storage::{
+            Identity, Store as _,
+            disk::{DiskStore, StoreOptions},
+        },
     },
 };
 

@@ -17,7 +17,7 @@ use vp_cluster::{
 };
 use vp_coordinator::{
     controllers::membership::entry,
-    raft::{Config, Node, Outbox, storage::DiskStore},
+    raft::{Config, Node, Outbox, storage::disk::DiskStore},
     state_machine::{ClusterMachine, Entry},
 };
 

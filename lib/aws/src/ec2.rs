@@ -7,11 +7,10 @@ use aws_sdk_ec2::Client;
 use aws_sdk_ec2::config::retry::RetryConfig;
 pub use aws_sdk_ec2::types::VolumeState;
 use aws_sdk_ec2::types::{self, Filter, ResourceType, Tag, TagSpecification, VolumeType};
+pub use vp_cluster::{Launch, instance_types::InstanceType};
 
 use crate::CLUSTER_TAG;
 use crate::error::{CloudError, required_id, translate};
-pub use inventory::SlotVolume;
-pub use launch::{Image, InstanceType, Launch};
 
 mod images;
 mod inventory;
@@ -101,6 +100,24 @@ pub struct Volume {
     pub attached_to: Option<String>,
     /// Whether no attachment or detachment is in progress.
     pub settled: bool,
+}
+
+/// A volume that a leader has created for a slot.
+#[derive(Debug, Clone)]
+pub struct SlotVolume {
+    pub volume: Volume,
+    pub slot: String,
+    pub zone: String,
+    pub size_gib: u32,
+    pub created_unix_ms: u64,
+}
+
+/// A machine image.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Image {
+    pub name: String,
+    /// For example `x86_64`.
+    pub architecture: String,
 }
 
 impl Compute {

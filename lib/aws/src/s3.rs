@@ -2,9 +2,9 @@
 //! or nothing.
 
 pub mod presigned;
-mod replace;
+pub mod replace;
 mod uploads;
-mod versions;
+pub mod versions;
 
 use std::{collections::BTreeMap, ops::Range, path::Path, time::Duration};
 
@@ -22,8 +22,6 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::io::AsyncWriteExt;
 use vp_common::with_causes;
 
-pub use self::replace::Replacement;
-pub use self::versions::{History, Version};
 use crate::Session;
 
 const DELETES_AT_ONCE: usize = 16;

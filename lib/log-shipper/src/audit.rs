@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Line, Origin};
+use crate::batch::{Line, Origin};
 
 /// The outcome of an action that has succeeded.
 pub const OK: &str = "ok";

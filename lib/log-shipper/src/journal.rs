@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::Line;
+use crate::batch::Line;
 
 /// Passes on all entries after `cursor`, and advances it.
 pub fn read(cursor: &mut Option<String>, mut emit: impl FnMut(Line)) -> io::Result<()> {

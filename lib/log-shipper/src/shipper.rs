@@ -10,9 +10,10 @@ use tokio::sync::oneshot;
 use tracing::{debug, info, warn};
 use vp_common::clock::unix_ms;
 
+use crate::batch::{Batch, Line};
 use crate::files::{self, Follower, Offsets};
 use crate::outbox::Outbox;
-use crate::{Batch, Line, audit, journal};
+use crate::{audit, journal};
 
 /// A killed instance loses less than a minute, and S3 charges at most $0.26 a month for it.
 const SHIP_INTERVAL: Duration = Duration::from_secs(50);

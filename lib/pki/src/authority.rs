@@ -25,11 +25,11 @@ use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 
-use crate::RootHash;
 use crate::certificate::{OTHER, Serial};
 use crate::credentials::Credentials;
 use crate::name::{Name, Rank};
 use crate::request::Request;
+use crate::root_hash::RootHash;
 use crate::rotation::{Rotation, Stage};
 use crate::seal::{SealError, SealingKey, random};
 

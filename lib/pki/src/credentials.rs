@@ -4,14 +4,18 @@
 use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, LazyLock};
 
 use pem::{EncodeConfig, LineEnding, Pem};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
-use crate::RootHash;
 use crate::certificate::{Certificate, CertificateError};
-use crate::tls::PROVIDER;
+use crate::root_hash::RootHash;
+
+pub(crate) static PROVIDER: LazyLock<Arc<CryptoProvider>> =
+    LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
 
 pub const CERTIFICATE: &str = "certificate.pem";
 pub const KEY: &str = "key.pem";

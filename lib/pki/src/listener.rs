@@ -11,7 +11,7 @@
 //! limits apply to each address and in total.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,32 +21,17 @@ use tokio::net::{TcpListener, TcpSocket};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
 use tokio_stream::wrappers::ReceiverStream;
 
 mod connection;
 mod connection_limiter;
 mod socket;
 
+use connection::HandshakeDone;
 pub use connection::{Caller, Connection};
+pub use connection_limiter::Bounds;
 use connection_limiter::{ConnectionLimiter, ConnectionPermit};
 use socket::Socket;
-
-#[derive(Clone, Copy, Debug)]
-pub struct Bounds {
-    pub handshake: Duration,
-    /// Maximum time from the handshake to the first authorized request. Closes connections that
-    /// send nothing or only a part of a request.
-    pub first_request: Duration,
-    /// Maximum duration of a connection, for services with short calls.
-    pub life: Option<Duration>,
-    /// Concurrent handshakes. One more aborts the oldest, because a normal one takes milliseconds.
-    pub handshakes: usize,
-    pub handshakes_per_address: usize,
-    /// Connections in total, handshakes included.
-    pub connections: usize,
-    pub connections_per_address: usize,
-}
 
 /// An open port. It closes when the stream of [`Listener::incoming`] is dropped.
 pub struct Listener {
@@ -133,29 +118,11 @@ impl Listener {
 /// Connections that the kernel queues: enough if a thousand agents connect at the same time.
 const BACKLOG: u32 = 1024;
 
-struct HandshakeDone {
-    stream: TlsStream<Socket>,
-    from: SocketAddr,
-    permit: ConnectionPermit,
-}
-
 /// Lowers the priority of the calling thread, for threads that serve unauthenticated clients.
 pub fn lower_thread_priority() {
     // SAFETY: the system call gets no pointers. On Linux it only changes the calling thread. An
     // error is ignored: the thread then keeps its priority.
     unsafe { nix::libc::setpriority(nix::libc::PRIO_PROCESS, 0, NICE) };
-}
-
-/// The part of an address to which the limits apply. An IPv6 host can use all addresses of its /64.
-fn rate_limit_prefix(address: IpAddr) -> IpAddr {
-    match address {
-        IpAddr::V4(_) => address,
-        IpAddr::V6(six) => {
-            let mut segments = six.segments();
-            segments[4..].fill(0);
-            IpAddr::from(segments)
-        }
-    }
 }
 
 #[cfg(test)]

@@ -1,27 +1,23 @@
 //! TLS configuration of servers and clients: only TLS 1.3 and HTTP/2. Sessions cannot be resumed,
 //! because a resumed session would continue after its certificate has expired.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 
 use rustls::client::Resumption;
-use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use rustls::server::{AlwaysResolvesServerRawPublicKeys, NoServerSessionStorage};
 use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ConfigBuilder, Error, ServerConfig, WantsVerifier};
 
-use crate::credentials::Credentials;
+use crate::credentials::{Credentials, PROVIDER};
 use crate::verify::{ExpectedServer, MemberCertVerifier};
-use crate::{Authority, RootHash};
+use crate::{authority::Authority, root_hash::RootHash};
 
 const HTTP2: &[u8] = b"h2";
 /// Protocol of the call back. Nothing else uses it, so no other TLS server with the same key can
 /// answer for the agent.
 pub(crate) const PROOF: &[u8] = b"vp-proof/1";
-
-pub(crate) static PROVIDER: LazyLock<Arc<CryptoProvider>> =
-    LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
 
 fn server() -> Result<ConfigBuilder<ServerConfig, WantsVerifier>, Error> {
     ServerConfig::builder_with_provider(PROVIDER.clone()).with_protocol_versions(&[&TLS13])

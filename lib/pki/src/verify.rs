@@ -16,9 +16,9 @@ use rustls::{
 };
 
 use crate::certificate::Certificate;
+use crate::credentials::PROVIDER;
 use crate::name::Who;
-use crate::tls::PROVIDER;
-use crate::{Authority, RootHash};
+use crate::{authority::Authority, root_hash::RootHash};
 
 fn read(der: &CertificateDer<'_>) -> Result<Certificate, Error> {
     Certificate::read(der).map_err(|_| CertificateError::BadEncoding.into())

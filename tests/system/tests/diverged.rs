@@ -5,7 +5,11 @@ use std::{fs, path::Path, time::Duration};
 
 use serde_json::{Value, json};
 use vp_chaos::MEMBERS;
-use vp_coordinator::raft::storage::{DiskStore, Store as _, StoreOptions, identity};
+use vp_coordinator::raft::storage::{
+    Store as _,
+    disk::{DiskStore, StoreOptions},
+    identity,
+};
 use vp_system_tests::{cluster::Cluster, wait_until};
 
 /// Far above the time of two comparisons.

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-use super::{Record, role_unit, user};
+use super::{Record, user};
 use crate::layout::Layout;
 use crate::slot::Slot;
 use crate::supervisor::Unit;
+use crate::unit_names::{needs_root, role_unit};
 use crate::{logs, volume, watchdog};
 
 const NOT_ASSIGNED: &str = "only the agent starts this unit";
@@ -28,7 +29,7 @@ pub fn role(layout: &Layout, slot: &Slot) -> Result<Infallible> {
             .context("an exclusive role does not start without its watchdog")?;
     }
     let mut command = unit.prepare(layout, &unit.command)?;
-    if !user::needs_root(slot) {
+    if !needs_root(slot) {
         user::apply(layout, &unit, &mut command)?;
     }
     Err(command.exec()).context("cannot run the role's program")

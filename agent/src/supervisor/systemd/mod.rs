@@ -26,12 +26,13 @@ use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
 use self::bus::{Service, State};
-use super::process_tree::{of_unit, wants_processor};
 use super::{End, Exit, Status, Supervisor, Unit, ended};
 use crate::clock::Instant;
 use crate::durable::{FileError, remove_file, replace_volatile};
+use crate::process_tree::{of_unit, wants_processor};
 use crate::reconcile::Process;
 use crate::slot::Slot;
+use crate::unit_names::{role_unit, volume_unit, watchdog_unit};
 use crate::watchdog::EXIT_LEASE_EXPIRED;
 
 /// This is in memory, so it is empty after a boot, and writable when the disk is full.
@@ -41,20 +42,6 @@ const POLL: Duration = Duration::from_millis(50);
 const RETRY: Duration = Duration::from_secs(1);
 /// This is the default of other D-Bus clients.
 const CALL_TIMEOUT: Duration = Duration::from_secs(25);
-
-pub fn role_unit(slot: &Slot) -> String {
-    let template = if user::needs_root(slot) { "vp-root-role" } else { "vp-role" };
-    format!("{template}@{slot}.service")
-}
-
-/// Where volumes are directories, this unit does not exist, and counts as ended.
-pub fn volume_unit(slot: &Slot) -> String {
-    format!("vp-volume@{slot}.service")
-}
-
-pub fn watchdog_unit(slot: &Slot) -> String {
-    format!("vp-watchdog@{slot}.service")
-}
 
 /// Adoption ignores `unit`, so that a newer agent may change [`Unit`] without restarting the roles.
 #[derive(Serialize, Deserialize)]

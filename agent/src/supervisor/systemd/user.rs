@@ -19,15 +19,7 @@ use vp_common::files::change_owner;
 
 use crate::durable::FileError;
 use crate::layout::Layout;
-use crate::slot::Slot;
 use crate::supervisor::Unit;
-
-/// These roles change the machine's network and start containers. All others have their own user.
-const ROOT_ROLES: [&str; 4] = ["containerd", "flannel", "kube-proxy", "kubelet"];
-
-pub fn needs_root(slot: &Slot) -> bool {
-    ROOT_ROLES.contains(&slot.role())
-}
 
 /// Gives the slot's directories to the role's user, and lets `command` run as that user.
 pub fn apply(layout: &Layout, unit: &Unit, command: &mut Command) -> Result<()> {

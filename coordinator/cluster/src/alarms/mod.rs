@@ -15,22 +15,19 @@ pub use self::{
     tracker::{AlarmTracker, Notification},
 };
 use crate::{
-    failure_detector::{crash_loops::CRASH_LOOP_EXITS, hangs},
-    groups,
-    health::{self, is_healthy},
+    crash_loops::CRASH_LOOP_EXITS,
+    failure_detector::hangs,
+    groups::{self, FIRST_START_ALARM_DELAY_MS},
+    health::{self, is_damaged, is_healthy},
     model::{
         Alarm, AlarmKind, ClusterState, ExternalText, Observations, RoleName, RoleSpec, Slot,
         SlotId,
     },
-    planner::rebuilds::{check_rebuild, is_damaged},
+    planner::rebuilds::check_rebuild,
 };
 
 /// How long a slot that was healthy before may be unhealthy without an alarm. Most moves take less.
 pub const ALARM_DELAY_MS: u64 = 15_000;
-
-/// A slot that was never healthy gets longer, because its instance or the roles that it needs may
-/// still be starting.
-pub const FIRST_START_ALARM_DELAY_MS: u64 = 300_000;
 
 /// Records since when wanted slots have been unhealthy.
 pub fn record_unhealthy(

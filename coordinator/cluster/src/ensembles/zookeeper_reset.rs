@@ -5,9 +5,8 @@
 //! empty servers could elect each other and erase the third, so `apply` allows one reset at a time.
 
 use crate::{
-    health::is_healthy,
+    health::{is_damaged, is_healthy},
     model::{ClusterState, Command, Membership, Observations, Phase, SlotId},
-    planner::rebuilds::is_damaged,
 };
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

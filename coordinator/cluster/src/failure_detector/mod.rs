@@ -11,7 +11,6 @@
 //! ```
 
 mod brake;
-pub mod crash_loops;
 pub mod hangs;
 mod lease_timing;
 pub mod pause_detector;

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use thiserror::Error;
 
-use super::{ManagedGroup, list_managed, report::count};
+use super::managed::{ManagedGroup, count, list_managed};
 use crate::model::{
     ClusterState, Group, InstanceLifecycle, Leave, Lifecycle, Node, NodeId, Observations,
     ObservedAutoScalingGroup, Zone, joined,

@@ -1,6 +1,7 @@
 //! How many workers the waiting work needs.
 
-use super::{Decision, ManagedGroup, list_managed, read_driver_facts};
+use super::managed::{Decision, ManagedGroup, list_managed};
+use crate::driver_facts::read_driver_facts;
 use crate::model::{ClusterState, Command, GateReason, Group, Observations, ScalingHistory};
 
 /// The waiting work, and each step from it to a number of workers.

@@ -5,8 +5,9 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use super::{Decision, ManagedGroup, driver_facts::read_running_tasks};
+use super::managed::{Decision, ManagedGroup};
 use crate::{
+    driver_facts::read_running_tasks,
     failure_detector::has_recent_heartbeat,
     faults::find_faulty_nodes,
     health::{is_healthy, is_pod_healthy},

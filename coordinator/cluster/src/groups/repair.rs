@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::{
-    Decision, ManagedGroup, driver_facts::read_running_tasks, leaving::find_unready_nodes,
-    reconcile_timers,
-};
+use super::leaving::find_unready_nodes;
+use super::managed::{Decision, ManagedGroup, reconcile_timers};
 use crate::{
+    driver_facts::read_running_tasks,
     failure_detector::hangs,
     faults::{diagnose, find_lasting_symptom},
     health::{is_healthy, is_pod_healthy},

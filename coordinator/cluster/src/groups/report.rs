@@ -2,14 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use super::{Demand, ManagedGroup, estimate_demand, leaving::find_unready_nodes, list_managed};
-use crate::alarms::FIRST_START_ALARM_DELAY_MS;
+use super::demand::{Demand, estimate_demand};
+use super::leaving::find_unready_nodes;
+use super::managed::{ManagedGroup, count, list_managed};
 use crate::faults::find_faulty_nodes;
 use crate::health::is_healthy;
 use crate::model::{
     Alarm, AlarmKind, ClusterState, ExternalText, Gate, GateReason, Group, Lifecycle, NodeId,
     Observations, Phase, Resize,
 };
+
+/// A slot that was never healthy gets this time before an alarm, because its instance or the roles that it needs may
+/// still be starting.
+pub const FIRST_START_ALARM_DELAY_MS: u64 = 300_000;
 
 /// The state of a group, as `vpctl groups` and the metrics show it. All counts are nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,10 +40,6 @@ pub struct GroupReport {
     pub replaced: u32,
     pub gates: Vec<Gate>,
     pub is_alarm: bool,
-}
-
-pub(super) fn count<T>(items: impl Iterator<Item = T>) -> u32 {
-    u32::try_from(items.count()).unwrap_or(u32::MAX)
 }
 
 /// Finds the faulty nodes, and those with a per-node slot that is not healthy although its first

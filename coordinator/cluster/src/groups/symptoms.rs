@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::driver_facts::read_faulty_workers;
 use crate::{
-    failure_detector::{crash_loops, has_recent_heartbeat},
+    crash_loops,
+    driver_facts::read_faulty_workers,
+    failure_detector::has_recent_heartbeat,
     health::{are_dependencies_serving, is_healthy, is_saturated},
     model::{
         ClusterState, End, Group, HANGS_THAT_MOVE, NodeId, Observations, ObservedSymptom, Phase,

@@ -15,7 +15,7 @@ use thiserror::Error;
 
 use super::{
     alarm::{AlarmKind, Receiver},
-    exit::End,
+    exit::{End, Exit},
     external_text::ExternalText,
     group::{Group, Halt, Launch, Leave},
     ids::{Generation, MemberId, NodeId, Revision, Session, VolumeId, Zone},
@@ -254,6 +254,17 @@ pub enum AfterHang {
 pub struct EnsembleMember {
     pub id: u32,
     pub address: String,
+}
+
+impl Exit {
+    /// Returns the event of this exit. `recorded` is the slot's last exit that has an event.
+    pub fn event(&self, recorded: Option<&Self>) -> EventKind {
+        let same_count =
+            |old: &&Self| old.generation == self.generation && old.number < self.number;
+        let known = recorded.filter(same_count).map_or(0, |old| old.number);
+        let skipped = (self.number - known).saturating_sub(1);
+        EventKind::SlotExited { node: self.node.clone(), end: self.end.clone(), skipped }
+    }
 }
 
 fn who_confirmed(confirmed_by: &Option<String>) -> String {

@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::{
-    event::EventKind,
     external_text::ExternalText,
     ids::{Generation, NodeId},
 };
@@ -38,15 +37,4 @@ pub struct Exit {
     pub end: End,
     /// The errors and the last lines that this run logged.
     pub log: Vec<ExternalText>,
-}
-
-impl Exit {
-    /// Returns the event of this exit. `recorded` is the slot's last exit that has an event.
-    pub fn event(&self, recorded: Option<&Self>) -> EventKind {
-        let same_count =
-            |old: &&Self| old.generation == self.generation && old.number < self.number;
-        let known = recorded.filter(same_count).map_or(0, |old| old.number);
-        let skipped = (self.number - known).saturating_sub(1);
-        EventKind::SlotExited { node: self.node.clone(), end: self.end.clone(), skipped }
-    }
 }

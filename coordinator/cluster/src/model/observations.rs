@@ -106,7 +106,7 @@ pub struct SinceHang {
     pub since_ms: u64,
 }
 
-/// When each slot was last in a crash loop on each node (`failure_detector::crash_loops`).
+/// When each slot was last in a crash loop on each node (`crash_loops`).
 pub type CrashLoops = BTreeMap<SlotId, BTreeMap<NodeId, u64>>;
 
 /// The file system on a volume. In a local region, that is the host's.

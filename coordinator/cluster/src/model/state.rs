@@ -162,9 +162,11 @@ pub struct ClusterState {
 
 /// Serializes shared events like plain ones.
 mod shared {
+    use std::{collections::VecDeque, sync::Arc};
+
     use serde::{Deserialize, Deserializer, Serializer};
 
-    use super::{Arc, Event, VecDeque};
+    use crate::model::event::Event;
 
     pub fn serialize<S: Serializer>(
         events: &VecDeque<Arc<Event>>,

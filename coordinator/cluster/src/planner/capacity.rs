@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::failure_detector::crash_loops::RETRY_AFTER_MS;
+use crate::crash_loops::RETRY_AFTER_MS;
 use crate::model::{
     ClusterState, GateReason, Group, Lifecycle, Node, NodeId, Observations, RoleName, RoleSpec,
     Slot, SlotId, Zone,

@@ -6,32 +6,15 @@
 
 use crate::{
     failure_detector::silent_nodes,
-    health::{is_healthy, serving},
+    health::{is_damaged, is_healthy, serving},
     model::{
-        ClusterState, ExternalText, Fencing, GateReason, Membership, Observations,
-        ObservedPartition, Slot, SlotId,
+        ClusterState, ExternalText, GateReason, Membership, Observations, ObservedPartition, Slot,
+        SlotId,
     },
 };
 
-/// Fewer exits in a row prove nothing, because a service may repair its files as it fails.
-const EXITS_BEFORE_REBUILD: u32 = 3;
-
 /// Each rebuild leaves a volume that costs money, so after this many an operator must look.
 const MAX_REBUILDS: u32 = 3;
-
-/// Whether a member of a quorum keeps exiting, and its last run blamed the data on its volume.
-pub(crate) fn is_damaged(
-    state: &ClusterState,
-    obs: &Observations,
-    id: &SlotId,
-    slot: &Slot,
-) -> bool {
-    let is_quorum = state.role(id).is_some_and(|role| role.fencing == Fencing::Quorum);
-    let cannot_load = obs.slot(id, slot.generation).is_some_and(|report| {
-        report.has_damaged_data && report.consecutive_exits >= EXITS_BEFORE_REBUILD
-    });
-    is_quorum && slot.volume.is_some() && cannot_load
-}
 
 /// Checks that an empty disk can help the slot, and that the other members have all of its data.
 pub(crate) fn check_rebuild(

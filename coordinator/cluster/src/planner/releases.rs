@@ -20,12 +20,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     capacity::{Capacity, PlacementRequest},
-    rebuilds::{check_rebuild, is_damaged},
+    rebuilds::check_rebuild,
 };
 use crate::{
+    crash_loops,
     ensembles::zookeeper::{awaits_vote, find_waiting_voter},
-    failure_detector::crash_loops,
-    health::is_healthy,
+    health::{is_damaged, is_healthy},
     model::{
         Action, AfterHang, ClusterState, Fencing, Gate, GateReason, Leave, Lifecycle, Membership,
         Node, NodeId, Observations, Phase, RoleName, Slot, SlotId,

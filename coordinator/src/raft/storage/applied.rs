@@ -8,18 +8,7 @@ use fail::fail_point;
 use prost_raft::Message as _;
 use raft::eraftpb::{ConfState, Snapshot, SnapshotMetadata};
 
-use super::{Identity, StorageError};
-
-/// The state after applying everything up to `index`.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Applied {
-    pub index: u64,
-    /// The term of the entry at that index.
-    pub term: u64,
-    pub conf: ConfState,
-    /// The machine's snapshot at that index.
-    pub state: Vec<u8>,
-}
+use super::{Applied, Identity, StorageError};
 
 impl From<Applied> for Snapshot {
     fn from(Applied { index, term, conf, state }: Applied) -> Self {

@@ -20,10 +20,18 @@ pub mod snapshot;
 
 use std::path::PathBuf;
 
-use raft::eraftpb::{Entry, HardState, Snapshot};
+use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 
-pub use applied::Applied;
-pub use disk::{DiskStore, StoreOptions};
+/// The state after applying everything up to `index`.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Applied {
+    pub index: u64,
+    /// The term of the entry at that index.
+    pub term: u64,
+    pub conf: ConfState,
+    /// The machine's snapshot at that index.
+    pub state: Vec<u8>,
+}
 
 /// The member that a disk belongs to. Unlike an address, its id is never reused.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,20 +6,10 @@ use aws_sdk_ec2::types::{self, LocationType};
 use aws_smithy_types::base64;
 
 use super::{
-    CLUSTER_TAG, Compute, Instance, InstanceState, SLOT_TAG, Volume, VolumeState, filter,
-    read_instance, read_volume,
+    CLUSTER_TAG, Compute, Instance, InstanceState, SLOT_TAG, SlotVolume, Volume, VolumeState,
+    filter, read_instance, read_volume,
 };
 use crate::error::{CloudError, translate};
-
-/// A volume that a leader has created for a slot.
-#[derive(Debug, Clone)]
-pub struct SlotVolume {
-    pub volume: Volume,
-    pub slot: String,
-    pub zone: String,
-    pub size_gib: u32,
-    pub created_unix_ms: u64,
-}
 
 impl Compute {
     /// A cluster's instances that are not terminated.

@@ -1,20 +1,10 @@
 //! What a group launches: launch templates, instance types and images.
 
 use aws_sdk_ec2::types;
-pub use vp_cluster::Launch;
-pub use vp_cluster::instance_types::InstanceType;
 use vp_cluster::instance_types::Offer;
 
-use super::Compute;
+use super::{Compute, Image, InstanceType, Launch};
 use crate::error::{CloudError, translate};
-
-/// A machine image.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Image {
-    pub name: String,
-    /// For example `x86_64`.
-    pub architecture: String,
-}
 
 impl Compute {
     /// What a version of a launch template launches. `version` is a number or `$Latest`.

@@ -2,7 +2,7 @@
 //! or when an operator's certificate expires.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,11 +14,16 @@ use tokio::time::Sleep;
 use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 
-use super::connection_limiter::ConnectionPermit;
+use super::connection_limiter::{Bounds, ConnectionPermit};
 use super::socket::Socket;
-use super::{Bounds, HandshakeDone};
 use crate::certificate::Certificate;
 use crate::name::Who;
+
+pub(super) struct HandshakeDone {
+    pub stream: TlsStream<Socket>,
+    pub from: SocketAddr,
+    pub permit: ConnectionPermit,
+}
 
 /// The client of a connection. Every request has it in its extensions.
 #[derive(Clone, Debug)]

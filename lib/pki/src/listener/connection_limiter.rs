@@ -3,10 +3,25 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use tokio::task::AbortHandle;
 
-use super::{Bounds, rate_limit_prefix};
+#[derive(Clone, Copy, Debug)]
+pub struct Bounds {
+    pub handshake: Duration,
+    /// Maximum time from the handshake to the first authorized request. Closes connections that
+    /// send nothing or only a part of a request.
+    pub first_request: Duration,
+    /// Maximum duration of a connection, for services with short calls.
+    pub life: Option<Duration>,
+    /// Concurrent handshakes. One more aborts the oldest, because a normal one takes milliseconds.
+    pub handshakes: usize,
+    pub handshakes_per_address: usize,
+    /// Connections in total, handshakes included.
+    pub connections: usize,
+    pub connections_per_address: usize,
+}
 
 pub(super) struct ConnectionLimiter {
     bounds: Bounds,
@@ -123,6 +138,18 @@ impl Drop for ConnectionPermit {
             if count.connections == 0 {
                 inner.addresses.remove(&self.address);
             }
+        }
+    }
+}
+
+/// The part of an address to which the limits apply. An IPv6 host can use all addresses of its /64.
+fn rate_limit_prefix(address: IpAddr) -> IpAddr {
+    match address {
+        IpAddr::V4(_) => address,
+        IpAddr::V6(six) => {
+            let mut segments = six.segments();
+            segments[4..].fill(0);
+            IpAddr::from(segments)
         }
     }
 }

@@ -6,7 +6,8 @@
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use vp_aws::s3::{History, StoreError, Version};
+use vp_aws::s3::StoreError;
+use vp_aws::s3::versions::{History, Version};
 use vp_common::clock::unix_ms;
 use vp_jobs::keys::SHARED;
 

@@ -2,7 +2,10 @@
 
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
-use vp_aws::s3::{History, ObjectStore, Version};
+use vp_aws::s3::{
+    ObjectStore,
+    versions::{History, Version},
+};
 use vp_common::clock::moment;
 
 use crate::Error;

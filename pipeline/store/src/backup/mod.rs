@@ -5,7 +5,7 @@ mod change;
 pub mod videos;
 
 use bytes::Bytes;
-use vp_aws::s3::{ObjectStore, Version};
+use vp_aws::s3::{ObjectStore, versions::Version};
 
 pub use self::change::{Action, Change, apply, format_time};
 use crate::Error;

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use vp_aws::s3::{History, Version};
+use vp_aws::s3::versions::{History, Version};
 use vp_jobs::{JobId, keys};
 
 use super::change::{Action, Change, Request};

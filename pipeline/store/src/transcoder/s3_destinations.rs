@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use futures::{StreamExt, TryStreamExt, stream};
-use vp_aws::s3::{Replacement, StoreError};
+use vp_aws::s3::{StoreError, replace::Replacement};
 use vp_jobs::location::Location;
 use vp_jobs::records::Output;
 use vp_transcode::Failure;

@@ -3,15 +3,38 @@
 //! group, but it keeps the inherited environment.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::io::{self, Read};
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
+use std::{fmt, fs};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rustix::process;
+
+/// How a process ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum End {
+    Exited(i32),
+    Killed(Signal),
+    /// This does not count as a crash.
+    LeaseExpired,
+    NotStarted(String),
+    Unknown,
+}
+
+impl fmt::Display for End {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Exited(code) => write!(f, "exited with code {code}"),
+            Self::Killed(signal) => write!(f, "killed by {signal}"),
+            Self::LeaseExpired => f.write_str("killed because its lease expired"),
+            Self::NotStarted(error) => write!(f, "not started: {error}"),
+            Self::Unknown => f.write_str("ended; its exit code is not known"),
+        }
+    }
+}
 
 /// Every process of a slot has this variable. Its value is the slot's unique directory.
 pub const SLOT_ENV: &str = "VP_SLOT_DIR";

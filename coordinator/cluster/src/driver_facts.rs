@@ -8,7 +8,7 @@ use crate::{
 };
 
 /// The tasks that one worker runs.
-pub(super) struct RunningTasks<'a> {
+pub(crate) struct RunningTasks<'a> {
     pub count: u32,
     pub oldest_job: Option<&'a str>,
 }
@@ -45,7 +45,7 @@ fn read_entries<'a>(
 }
 
 /// Returns the running tasks by worker address. Idle workers are absent.
-pub(super) fn read_running_tasks<'a>(
+pub(crate) fn read_running_tasks<'a>(
     state: &ClusterState,
     obs: &'a Observations,
 ) -> BTreeMap<&'a str, RunningTasks<'a>> {
@@ -59,7 +59,7 @@ pub(super) fn read_running_tasks<'a>(
 }
 
 /// Returns the symptoms of the workers that the driver has found faulty, by worker address.
-pub(super) fn read_faulty_workers<'a>(
+pub(crate) fn read_faulty_workers<'a>(
     state: &ClusterState,
     obs: &'a Observations,
 ) -> BTreeMap<&'a str, Symptom> {
