@@ -14,7 +14,7 @@ use vp_proto::v1;
 use crate::catalogue;
 use crate::clock::Instant;
 use crate::disk::{Disk, PersistError};
-use crate::durable::{FileError, read_if_there, replace};
+use crate::durable::{FileError, read_if_exists, replace};
 use crate::executor::Executor;
 use crate::generations::GenerationsError;
 use crate::log_shipping::FinalFlush;
@@ -70,7 +70,7 @@ async fn run_with(
     control.final_flush = Some(FinalFlush::new(shipper, shared.wake.clone()));
     // With the last desired set, the agent can restart crashed quorum roles even while no
     // coordinator is reachable. A damaged file is ignored.
-    let last = read_if_there(&settings.layout.desired_set())?
+    let last = read_if_exists(&settings.layout.desired_set())?
         .and_then(|bytes| v1::Desired::decode(&bytes[..]).ok())
         .map(Arc::new);
     if let Some(last) = &last {
@@ -131,7 +131,7 @@ impl<S: Supervisor> Control<S> {
     fn resume(&mut self, last: &v1::Desired, now: Instant) {
         let write_error =
             self.accept(last).err().map(|error| PersistError::new(&error, Some(last)));
-        self.disk.tried(write_error, now);
+        self.disk.record_write(write_error, now);
     }
 
     /// Accepts the newest set, acts on it and reports. Returns the time until the next round,
@@ -148,7 +148,7 @@ impl<S: Supervisor> Control<S> {
         }
         let needs_fast_poll = self.run_pass(may_write, &mut write_error);
         if may_write {
-            self.disk.tried(write_error, now);
+            self.disk.record_write(write_error, now);
         }
         self.report();
         if needs_fast_poll { FAST_POLL } else { IDLE_POLL }

@@ -59,7 +59,7 @@ impl Disk {
     }
 
     /// Records the result of a write at `now`.
-    pub fn tried(&mut self, error: Option<PersistError>, now: Instant) {
+    pub fn record_write(&mut self, error: Option<PersistError>, now: Instant) {
         let before = self.refusal.take();
         let Some(error) = error else {
             if before.is_some() {
@@ -123,9 +123,9 @@ mod tests {
     fn a_disk_that_refuses_is_tried_again_a_second_later_and_a_good_one_always() {
         let mut disk = Disk::default();
         assert!(disk.is_due(at(5)));
-        disk.tried(Some(PersistError::new(&full(), None)), at(5));
+        disk.record_write(Some(PersistError::new(&full(), None)), at(5));
         assert!(!disk.is_due(at(5)) && disk.is_due(at(6)));
-        disk.tried(None, at(6));
+        disk.record_write(None, at(6));
         assert!(disk.is_due(at(6)));
     }
 }

@@ -30,7 +30,7 @@ use crate::settings::Settings;
 use crate::shared::{Report, Shared};
 use crate::slot::Slot;
 use crate::supervisor::{End, Limits, Supervisor, Unit};
-use crate::translate::{Wanted, wanted};
+use crate::translate::{Wanted, parse_desired};
 use crate::{exits, hosts, machine, volume};
 
 #[derive(Default)]
@@ -99,7 +99,7 @@ impl<S: Supervisor> Executor<S> {
     /// older than the last accepted one.
     pub fn accept(&mut self, desired: &v1::Desired) -> Result<bool, FileError> {
         let v1::Desired { term, revision, .. } = *desired;
-        let wanted = wanted(desired, self.catalogue.keys());
+        let wanted = parse_desired(desired, self.catalogue.keys());
         let generations: Vec<_> = wanted
             .assignments
             .iter()
@@ -111,7 +111,7 @@ impl<S: Supervisor> Executor<S> {
         }
         fail_point!("executor::publish_hosts");
         let address = self.settings.node.address.to_string();
-        let hosts = hosts::content(&machine::hostname(), &address, &wanted.members);
+        let hosts = hosts::render(&machine::hostname(), &address, &wanted.members);
         update_volatile(&self.settings.layout.hosts_file(), hosts.as_bytes())?;
         // The leader may have renewed the certificates and keys of running roles.
         for slot in self.supervisor.slots() {
@@ -174,7 +174,7 @@ impl<S: Supervisor> Executor<S> {
                 accepted: known.accepted,
                 released: known.released,
                 lease,
-                volume_there: volume.is_some_and(|id| {
+                has_volume: volume.is_some_and(|id| {
                     self.settings.layout.volume(id).is_dir() || volume::device(id).is_some()
                 }),
                 known_role: role.is_some(),
@@ -210,7 +210,7 @@ impl<S: Supervisor> Executor<S> {
     /// Executes one step.
     ///
     /// # Errors
-    /// Only if the generations cannot be stored: without them the agent may not release a slot.
+    /// The generations cannot be stored, and without them the agent may not release a slot.
     pub fn perform(&mut self, step: &Step, now: Instant) -> Result<(), FileError> {
         let slot = &step.slot;
         let waiting = match &step.action {

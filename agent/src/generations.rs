@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use fail::fail_point;
 use serde::{Deserialize, Serialize};
 
-use crate::durable::{FileError, make_directory, read_if_there, replace};
+use crate::durable::{FileError, make_directory, read_if_exists, replace};
 use crate::slot::Slot;
 
 /// The file cannot be read, and the agent must not act without it.
@@ -86,7 +86,7 @@ impl Generations {
         make_directory(&directory)?;
         fail_point!("generations::open");
         let path = directory.join("generations.json");
-        let memory = match read_if_there(&path)? {
+        let memory = match read_if_exists(&path)? {
             Some(bytes) => StoredGenerations::decode(&bytes)
                 .map_err(|source| GenerationsError::Damaged { path: path.clone(), source })?,
             None => StoredGenerations::default(),

@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use crate::render::Member;
 
 /// Renders the file. `hostname` is the machine's own name, which Java resolves to `address`.
-pub fn content(hostname: &str, address: &str, members: &BTreeMap<String, Vec<Member>>) -> String {
+pub fn render(hostname: &str, address: &str, members: &BTreeMap<String, Vec<Member>>) -> String {
     let mut text = format!("127.0.0.1 localhost\n{address} {hostname}\n");
     for (role, members) in members {
         let mut members: Vec<&Member> = members.iter().collect();
@@ -46,7 +46,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("hosts");
         let written = |address| {
-            let text = content("box", "127.35.1.20", &members(address));
+            let text = render("box", "127.35.1.20", &members(address));
             update_volatile(&path, text.as_bytes()).unwrap();
             std::fs::metadata(&path).unwrap().ino()
         };

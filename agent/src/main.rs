@@ -59,7 +59,7 @@ fn main() -> Result<()> {
         Some(Command::Watchdog(options)) => watchdog::exit_as(&watchdog::run(&options)?),
         Some(Command::Role { slot }) => {
             let layout = Places::from_environment()?.layout;
-            match binaries::role(&layout, &Slot::try_from(slot)?)? {}
+            match binaries::exec_role(&layout, &Slot::try_from(slot)?)? {}
         }
         Some(Command::Mount { slot }) => {
             return binaries::mount(&Places::from_environment()?.layout, &Slot::try_from(slot)?);
@@ -67,7 +67,7 @@ fn main() -> Result<()> {
         Some(Command::Unmount) => return binaries::unmount(),
         Some(Command::SshKey) => return print_ssh_key(),
         Some(Command::RoleWatchdog { slot }) => {
-            std::process::exit(binaries::watchdog(&Slot::try_from(slot)?)?)
+            std::process::exit(binaries::run_watchdog(&Slot::try_from(slot)?)?)
         }
         Some(Command::Reaper { watchdog, since, slot: _ }) => {
             return Ok(watchdog::reaper::run(watchdog, since)?);

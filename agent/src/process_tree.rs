@@ -88,7 +88,7 @@ fn parse(text: &str) -> Option<Stat> {
 const KERNEL_THREAD: u64 = 0x0020_0000;
 
 /// Whether exactly this process is alive (a zombie is not).
-pub fn lives(pid: i32, start: u64) -> bool {
+pub fn is_alive(pid: i32, start: u64) -> bool {
     stat(pid).is_some_and(|stat| stat.start == start && stat.state != 'Z')
 }
 

@@ -59,7 +59,7 @@ pub struct Observed {
     pub released: u64,
     /// The deadline of its lease, if it was acknowledged since the agent started.
     pub lease: Option<Instant>,
-    pub volume_there: bool,
+    pub has_volume: bool,
     pub known_role: bool,
     /// The time of its last crash, and the number of crashes in a row.
     pub crashed: Option<(Instant, u32)>,
@@ -201,7 +201,7 @@ fn plan_start(assignment: &Assignment, observed: &Observed, now: Instant) -> Act
     if !assignment.start {
         return Action::Wait(Waiting::Gate(assignment.waiting_on.clone()));
     }
-    if let Some(volume) = assignment.volume.as_ref().filter(|_| !observed.volume_there) {
+    if let Some(volume) = assignment.volume.as_ref().filter(|_| !observed.has_volume) {
         return Action::Wait(Waiting::Volume(volume.clone()));
     }
     let crash_pause_ends =

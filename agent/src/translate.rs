@@ -31,7 +31,7 @@ fn is_safe_volume(id: &str) -> bool {
 }
 
 /// Converts a desired set. Each of the `roles` gets a list of members, which may be empty.
-pub fn wanted<'a>(desired: &v1::Desired, roles: impl Iterator<Item = &'a String>) -> Wanted {
+pub fn parse_desired<'a>(desired: &v1::Desired, roles: impl Iterator<Item = &'a String>) -> Wanted {
     let mut wanted = Wanted {
         members: roles.map(|role| (role.clone(), Vec::new())).collect(),
         ..Wanted::default()
@@ -106,8 +106,10 @@ mod tests {
             assignment("../x", ""),
             assignment("spark", "../../etc"),
         ];
-        let wanted =
-            wanted(&v1::Desired { assignments, ..v1::Desired::default() }, std::iter::empty());
+        let wanted = parse_desired(
+            &v1::Desired { assignments, ..v1::Desired::default() },
+            std::iter::empty(),
+        );
         let names: Vec<_> = wanted.assignments.keys().map(ToString::to_string).collect();
         assert_eq!(names, ["kafka-1"]);
     }
@@ -115,8 +117,10 @@ mod tests {
     #[test]
     fn an_unknown_fencing_class_is_taken_for_the_strictest() {
         let assignments = vec![v1::Assignment { fencing: 99, ..assignment("kafka", "") }];
-        let wanted =
-            wanted(&v1::Desired { assignments, ..v1::Desired::default() }, std::iter::empty());
+        let wanted = parse_desired(
+            &v1::Desired { assignments, ..v1::Desired::default() },
+            std::iter::empty(),
+        );
         assert!(wanted.assignments.values().all(|a| a.fencing == Fencing::Exclusive));
     }
 }

@@ -186,7 +186,7 @@ impl LeaseTimer {
     fn has_expired(&mut self) -> Result<bool, WatchdogError> {
         let mut buffer = [0; 64];
         while let Ok(length) = self.socket.recv(&mut buffer) {
-            let Some((generation, renewed)) = renewal(&buffer[..length]) else { continue };
+            let Some((generation, renewed)) = parse_renewal(&buffer[..length]) else { continue };
             if generation == self.generation && extends(self.deadline, renewed, Instant::now()) {
                 self.deadline = renewed;
                 arm(&self.timer, renewed)?;
@@ -290,7 +290,7 @@ pub fn extends(deadline: Instant, renewed: Instant, now: Instant) -> bool {
 }
 
 /// Parses the generation and the deadline in a datagram.
-pub fn renewal(datagram: &[u8]) -> Option<(u64, Instant)> {
+pub fn parse_renewal(datagram: &[u8]) -> Option<(u64, Instant)> {
     let (generation, deadline) = std::str::from_utf8(datagram).ok()?.split_once(' ')?;
     Some((generation.parse().ok()?, Instant(deadline.parse().ok()?)))
 }

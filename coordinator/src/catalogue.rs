@@ -199,7 +199,7 @@ pub fn check(directory: &Path, wanted: &SpecFile) -> Result<(), CatalogueError> 
 /// Reads every role of the catalogue, by name.
 ///
 /// # Errors
-/// A role.yaml that cannot be read or is invalid.
+/// A role.yaml cannot be read or is invalid.
 pub fn read(directory: &Path) -> Result<BTreeMap<String, Role>, CatalogueError> {
     let mut roles = BTreeMap::new();
     for (name, path) in role::files(directory)

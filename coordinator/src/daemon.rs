@@ -34,7 +34,7 @@ use crate::{
         coordinators::CoordinatorsApi,
         enrolment::EnrolmentApi,
         identity::Verifier,
-        limits::{self, bounded},
+        limits::{self, build_server},
         log_archive::LogArchiveApi,
         metrics::Metrics,
         operators::OperatorsApi,
@@ -332,7 +332,7 @@ fn open_servers(
     let enrolments =
         EnrolmentServer::new(EnrolmentApi::new(leader.clone(), trust.clone(), verifier));
     let logs = LogArchiveServer::new(LogArchiveApi::new(archive));
-    let server = bounded()
+    let server = build_server()
         .layer(tower::layer::layer_fn(move |service| Audited { service, log: audit_log.clone() }))
         .layer(tower::layer::layer_fn(Admission))
         .add_service(agents.max_decoding_message_size(limits::AGENT_MESSAGE_BYTES))
@@ -345,7 +345,7 @@ fn open_servers(
             state_hash.clone(),
         ))
         .serve_with_incoming(members.incoming()?);
-    let enrolling = bounded()
+    let enrolling = build_server()
         .add_service(enrolments.max_decoding_message_size(limits::ENROLL_MESSAGE_BYTES))
         .serve_with_incoming(enrolment.incoming()?);
     let enrolling = async {

@@ -121,7 +121,7 @@ impl ControlPlane {
     }
 
     /// Whether each pod that the planner sees on the node is ready.
-    async fn seen_on(&self, node: &str, state: &ClusterState, unix_ms: u64) -> Vec<bool> {
+    async fn list_readiness(&self, node: &str, state: &ClusterState, unix_ms: u64) -> Vec<bool> {
         let read = workloads::read(&self.client, state, unix_ms).await.unwrap();
         let pods = read.into_values().flat_map(|workload| workload.pods);
         pods.filter(|pod| pod.node == Some(node.into())).map(|pod| pod.ready).collect()
@@ -205,14 +205,14 @@ async fn with_machines_a_drain_evicts_a_pod_only_while_another_one_serves_and_ca
         (plane.reconcile(&state).await.1 == evicted).then_some(())
     })
     .await;
-    assert_eq!(plane.seen_on("a", &state, unix_ms()).await, [false; 3], "they still answer");
+    assert_eq!(plane.list_readiness("a", &state, unix_ms()).await, [false; 3], "they still answer");
     let after_grace_ms = unix_ms() + 31_000;
-    assert_eq!(plane.seen_on("a", &state, after_grace_ms).await, [false; 0]);
+    assert_eq!(plane.list_readiness("a", &state, after_grace_ms).await, [false; 0]);
 
     let both = state_with_draining("a b");
     assert_eq!(plane.reconcile(&both).await, ("a b c".into(), evicted.into()), "b has the last");
 
     let undone = state_with_draining("");
     assert_eq!(plane.reconcile(&undone).await, ("c".into(), evicted.into()));
-    assert_eq!(plane.seen_on("a", &undone, unix_ms()).await, [false; 0]);
+    assert_eq!(plane.list_readiness("a", &undone, unix_ms()).await, [false; 0]);
 }

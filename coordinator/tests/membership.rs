@@ -6,7 +6,7 @@ use raft::StateRole;
 use tokio::sync::watch;
 use vp_cluster::{
     MemberId, MemberState,
-    apply::{coordinators::founded, version::LATEST},
+    apply::{coordinators::build_first_state, version::LATEST},
 };
 use vp_common::ports::COORDINATOR_PORT;
 use vp_coordinator::{
@@ -113,7 +113,7 @@ fn a_request_that_is_repeated_after_its_leader_died_is_applied_once() {
 
 #[tokio::test]
 async fn a_removed_member_continues_for_those_that_do_not_know_it_yet() {
-    let mut state = founded(slots(&[1, 2, 3]), LATEST);
+    let mut state = build_first_state(slots(&[1, 2, 3]), LATEST);
     state.coordinators.members.remove(&MemberId(3));
     let own = SocketAddr::from(([127, 37, 8, 73], COORDINATOR_PORT));
     let trust = Arc::new(Trust::new(Authority::create("test").unwrap(), 73, own.ip()).unwrap());

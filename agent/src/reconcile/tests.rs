@@ -38,7 +38,7 @@ fn idle(accepted: u64) -> Observed {
         accepted,
         released: 0,
         lease: None,
-        volume_there: false,
+        has_volume: false,
         known_role: true,
         crashed: None,
         hung: false,
@@ -110,7 +110,7 @@ fn each_situation_has_its_step() {
         ("a closed gate holds back a start", Some(gated()), idle(7), at_the_gate()),
         ("a closed gate stops nothing", Some(gated()), running(7), None),
         ("no volume", Some(with_volume()), idle(7), waiting(Waiting::Volume("vol-1".into()))),
-        ("volume", Some(with_volume()), Observed { volume_there: true, ..idle(7) }, started(7)),
+        ("volume", Some(with_volume()), Observed { has_volume: true, ..idle(7) }, started(7)),
         (
             "the image lacks the role",
             Some(quorum(7)),

@@ -68,7 +68,7 @@ impl Unit {
 }
 
 /// Waits for the end of a process, which need not be a child.
-fn ended(pid: i32) -> impl Future<Output = ()> {
+fn wait_for_exit(pid: i32) -> impl Future<Output = ()> {
     // SAFETY: the AsyncFd owns the descriptor, so nobody closes or replaces it meanwhile.
     let watched = pidfd(pid).ok().and_then(|fd| unsafe { AsyncFd::register(fd) }.ok());
     async {

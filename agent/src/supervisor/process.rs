@@ -18,12 +18,12 @@ use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use super::{End, Exit, Status, Supervisor, Unit, ended};
+use super::{End, Exit, Status, Supervisor, Unit, wait_for_exit};
 use crate::clock::Instant;
 use crate::durable::{FileError, make_directory, replace};
 use crate::layout::Layout;
 use crate::logs;
-use crate::process_tree::{ProcessTree, lives, stat, wants_processor};
+use crate::process_tree::{ProcessTree, is_alive, stat, wants_processor};
 use crate::reconcile::Process;
 use crate::slot::Slot;
 use crate::watchdog::{SELF_EXE, SIGNAL_LEASE_EXPIRED};
@@ -82,7 +82,7 @@ impl Processes {
             let record = fs::read(&path).ok().and_then(|bytes| Record::read(&bytes));
             let (Some(slot), Some(record)) = (slot, record) else { continue };
             if record.boot == boot {
-                let alive = lives(record.pid, record.start);
+                let alive = is_alive(record.pid, record.start);
                 tracing::info!(%slot, pid = record.pid, alive, "process adopted");
                 processes.watch(&slot, record, false);
             } else {
@@ -118,7 +118,7 @@ impl Processes {
 
     fn watch(&mut self, slot: &Slot, record: Record, is_watchdog: bool) {
         let tree = self.tree(slot, record.pid, record.start);
-        let ended = ended(record.pid);
+        let ended = wait_for_exit(record.pid);
         let wake = self.wake.clone();
         tokio::spawn(async move {
             ended.await;
@@ -222,7 +222,7 @@ impl Supervisor for Processes {
     fn stop(&mut self, slot: &Slot, signal: Signal, now: Instant) {
         if let Some(child) = self.children.get_mut(slot) {
             child.stopping.get_or_insert(now);
-            if lives(child.record.pid, child.record.start) {
+            if is_alive(child.record.pid, child.record.start) {
                 let _ = kill(Pid::from_raw(child.record.pid), signal);
             }
         }
@@ -247,7 +247,7 @@ impl Supervisor for Processes {
             Some(since) => Process::Stopping { generation, since },
             None => Process::Running { generation },
         });
-        if lives(pid, start) {
+        if is_alive(pid, start) {
             return alive;
         }
         if !child.ended {

@@ -96,8 +96,8 @@ pub fn facts(state: &ClusterState, obs: &Observations) -> Vec<Command> {
     facts.extend(ensembles(state).filter_map(|role| zookeeper::read_config(state, obs, role)));
     facts.extend(fixed_quorums(state).filter_map(|role| zookeeper::bootstrap(state, role)));
     facts.extend(fixed_quorums(state).filter_map(|role| record_first_service(state, role)));
-    facts.extend(zookeeper::removed(state, obs));
+    facts.extend(zookeeper::find_removed(state, obs));
     facts.extend(zookeeper_reset::find_finished(state, obs));
-    facts.extend(kafka::removed(state, obs));
+    facts.extend(kafka::find_removed(state, obs));
     facts
 }

@@ -39,7 +39,7 @@ fn identified(member: u64, instance: &str, max_apply_version: u32) -> Coordinato
 impl Group {
     /// Member 1 leads, and all members answer.
     fn of(count: u32) -> Self {
-        let state = coordinators::founded(slots(1..=count), LATEST);
+        let state = coordinators::build_first_state(slots(1..=count), LATEST);
         let observed = ObservedGroup { leader: MemberId(1), ..ObservedGroup::default() };
         let mut group = Self { state, observed };
         for member in 1..=u64::from(count) {
@@ -120,7 +120,7 @@ impl Group {
                 Step::LeaveJoint => {}
             }
             entry(&mut self.state, |state, index| {
-                coordinators::configured(state, index, voters, learners);
+                coordinators::record_membership(state, index, voters, learners);
             });
             steps.push(step);
             assert!(steps.len() < 20, "it never settles: {steps:?}");

@@ -2,7 +2,7 @@
 use crate::fixture::{Fixture, slot, spec};
 use vp_cluster::{Command, ObservedVolume, Phase, ensembles::start_gates, reconcile};
 
-/// The reason why a slot waits. Empty: it may start.
+/// The reason why a slot waits. It is empty if the slot may start.
 fn gate(s: &Fixture, id: &str) -> String {
     start_gates::check(&s.state, &s.obs, &slot(id))
         .map_or_else(String::new, |gate| format!("{:?}", gate.reason))

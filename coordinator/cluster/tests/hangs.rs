@@ -95,7 +95,7 @@ fn at_most_one_hang_of_a_slot_is_recorded_in_five_seconds() {
     assert_eq!(record(&mut s).len(), 1);
 }
 
-/// A change after a broker hung twice, and the gate that blocks its move. Empty: it moves.
+/// A change after a broker hung twice, and the gate that blocks its move. Without one, it moves.
 fn hung_broker((change, gate): (fn(&mut Fixture), &str)) {
     let mut s = Fixture::healthy();
     hang(&mut s, "kafka-1", 1);

@@ -8,7 +8,7 @@ use vp_cluster::{
 const PROPERTIES: &str = include_str!("../../../roles/kafka/server.properties.j2");
 
 fn has(line: &str) {
-    assert!(PROPERTIES.lines().any(|have| have == line), "{line}");
+    assert!(PROPERTIES.lines().any(|actual| actual == line), "{line}");
 }
 
 fn partition(s: &mut Fixture, name: &str, number: u32, replicas: &[u32], in_sync: &[u32]) {
@@ -27,7 +27,7 @@ fn lose_disk(s: &mut Fixture, id: &str) {
 /// The broker id with which the plan assigns the slot. Returns `None` if it waits.
 fn assigned(s: &Fixture, id: &str) -> Option<u32> {
     s.plan().into_iter().find_map(|action| match action {
-        Action::Assign { slot: broker, member_id, .. } if broker == slot(id) => Some(member_id),
+        Action::Assign { slot: assigned, member_id, .. } if assigned == slot(id) => Some(member_id),
         _ => None,
     })
 }
@@ -106,12 +106,12 @@ fn rule_2_an_id_that_stays_in_sync_is_replaced_by_a_new_one_after_the_wait() {
     let step = kafka::next(&s.state, &s.obs).expect("due");
     assert_eq!(step.partitions, [(("jobs".to_owned(), 0), vec![1001, 2, 3])].into());
     assert!(step.throttle_bytes_per_s > 0);
-    assert_eq!(kafka::removed(&s.state, &s.obs), []);
+    assert_eq!(kafka::find_removed(&s.state, &s.obs), []);
     // The old id is retired when it has no replicas.
     *s.kafka() = ObservedKafka::default();
     partition(&mut s, "jobs", 0, &[1001, 2, 3], &[1001, 2, 3]);
     let removed = Command::MemberRemoved { slot: slot("kafka-1"), member_id: 1 };
-    assert_eq!(kafka::removed(&s.state, &s.obs), std::slice::from_ref(&removed));
+    assert_eq!(kafka::find_removed(&s.state, &s.obs), std::slice::from_ref(&removed));
     s.ok(removed);
     assert_eq!(kafka::next(&s.state, &s.obs), None);
 }

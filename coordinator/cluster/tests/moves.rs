@@ -3,7 +3,7 @@
 use crate::fixture::{Fixture, role, slot, spec};
 use vp_cluster::{Action, Command, Fencing, Lifecycle, Membership, Node, NodeId, Phase, Spec};
 
-/// The slots of a role that the plan releases. Empty: of every role.
+/// The slots of a role that the plan releases. An empty name selects every role.
 fn released(s: &Fixture, role: &str) -> Vec<String> {
     let releases = s.plan().into_iter().filter_map(|action| match action {
         Action::Release { slot } => Some(slot.to_string()),

@@ -30,7 +30,7 @@ fn history() -> Vec<Command> {
 
 /// The state after the history under one version. The request id of command N is `rN`.
 fn applied(version: u32) -> ClusterState {
-    let mut state = coordinators::founded(slots(1..=3), version);
+    let mut state = coordinators::build_first_state(slots(1..=3), version);
     for command in history() {
         entry(&mut state, |state, index| {
             let unix_ms = 1_700_000_000_000 + index;
@@ -42,16 +42,21 @@ fn applied(version: u32) -> ClusterState {
 }
 
 /// The bytes that members compare, with line breaks for readable diffs.
-fn pinned(name: &str, now: &impl serde::Serialize) {
-    let now = serde_json::to_string(now).unwrap().replace("},{", "},\n{").replace("},\"", "},\n\"")
-        + "\n";
+fn pinned(name: &str, actual: &impl serde::Serialize) {
+    let actual =
+        serde_json::to_string(actual).unwrap().replace("},{", "},\n{").replace("},\"", "},\n\"")
+            + "\n";
     if std::env::var_os("VP_PIN").is_some() {
-        std::fs::write(file(name), &now).unwrap();
+        std::fs::write(file(name), &actual).unwrap();
     }
-    let then = std::fs::read_to_string(file(name)).unwrap();
-    let differs = then.lines().zip(now.lines()).enumerate().find(|(_, (then, now))| then != now);
-    assert_eq!(differs, None, "{name}: line, then, now");
-    assert_eq!(then, now, "{name}");
+    let recorded = std::fs::read_to_string(file(name)).unwrap();
+    let differs = recorded
+        .lines()
+        .zip(actual.lines())
+        .enumerate()
+        .find(|(_, (recorded, actual))| recorded != actual);
+    assert_eq!(differs, None, "{name}: line, recorded, actual");
+    assert_eq!(recorded, actual, "{name}");
 }
 
 #[test]
@@ -104,7 +109,7 @@ fn a_release_may_run_with_the_version_in_force_or_the_next() {
 
 #[test]
 fn an_upgrade_is_not_finalized_while_instances_are_replaced() {
-    let mut state = coordinators::founded(slots(1..=3), LATEST + 1);
+    let mut state = coordinators::build_first_state(slots(1..=3), LATEST + 1);
     state.apply_version = LATEST;
     let group = Group::Coordinators;
     let launch = |image: &str| Launch { instance_type: "t3.small".into(), image: image.into() };

@@ -95,7 +95,7 @@ fn start(s: &Fixture, id: &str) -> Option<(JoinMode, Vec<u32>, Vec<u32>)> {
 #[test]
 fn rule_1_reconfig_is_enabled_for_an_authenticated_user_and_acls_are_checked() {
     for line in ["reconfigEnabled=true", "standaloneEnabled=false", "superUser=admin"] {
-        assert!(SEED.lines().any(|have| have == line), "{line}");
+        assert!(SEED.lines().any(|actual| actual == line), "{line}");
     }
     assert!(!SEED.contains("skipACL") && !START.contains("skipACL"));
 }
@@ -134,14 +134,14 @@ fn rule_3_one_command_replaces_a_voter_when_the_new_member_is_in_sync() {
     s.set_phase("zookeeper-1", Phase::Healthy);
     assert_eq!(next_ids(&s), Some((vec![1], vec![4])));
     assert_eq!(next(&s).expect("due").if_version, s.zookeeper().version);
-    assert_eq!(zookeeper::removed(&s.state, &s.obs), []);
+    assert_eq!(zookeeper::find_removed(&s.state, &s.obs), []);
     // The old member is removed even if no slot has its id any more.
     let mut forgotten = s.clone();
     forgotten.slot_mut("zookeeper-1").retired_member = None;
     assert_eq!(next_ids(&forgotten), Some((vec![1], vec![4])));
     s.reconfigure();
     let removed = Command::MemberRemoved { slot: slot("zookeeper-1"), member_id: 1 };
-    assert_eq!(zookeeper::removed(&s.state, &s.obs), [removed]);
+    assert_eq!(zookeeper::find_removed(&s.state, &s.obs), [removed]);
 }
 
 #[test]

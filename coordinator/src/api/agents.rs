@@ -367,10 +367,10 @@ impl AgentSession {
         };
         let generation = Generation(pair.generation);
         let state = self.leader.state();
-        let held = state.slots.get(&slot).is_some_and(|current| {
-            current.holder.as_ref() == Some(&self.node)
-                && current.generation == generation
-                && current.releasing
+        let held = state.slots.get(&slot).is_some_and(|held| {
+            held.holder.as_ref() == Some(&self.node)
+                && held.generation == generation
+                && held.releasing
         });
         if held {
             let command =
@@ -408,9 +408,10 @@ fn is_granted(
     node: &NodeId,
     (slot, generation): &(SlotId, Generation),
 ) -> bool {
-    state.slots.get(slot).is_some_and(|current| {
-        current.holder.as_ref() == Some(node) && current.generation == *generation
-    })
+    state
+        .slots
+        .get(slot)
+        .is_some_and(|held| held.holder.as_ref() == Some(node) && held.generation == *generation)
 }
 
 fn clip(text: &str, characters: usize) -> String {

@@ -3,7 +3,7 @@
 use vp_cluster::{ClusterState, Gate, Lifecycle, Observations, Slot, SlotId};
 use vp_proto::v1;
 
-pub fn sentences(
+pub fn describe_slot(
     state: &ClusterState,
     id: &SlotId,
     slot: &Slot,

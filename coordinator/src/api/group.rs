@@ -68,7 +68,7 @@ pub async fn coordinators(
 }
 
 /// Returns the number of the coordinator that a member serves as, or 0 if there is none.
-pub fn number(state: &ClusterState, member: u64) -> u64 {
+pub fn find_number(state: &ClusterState, member: u64) -> u64 {
     state.coordinators.members.get(&MemberId(member)).map_or(0, |member| u64::from(member.slot))
 }
 

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | connections, handshakes | `vp_pki::listener` |
 //! | time to the first request | `vp_pki::listener`; `admission` reports the request |
-//! | streams, resets, headers, keep-alive | HTTP/2, by [`bounded`] |
+//! | streams, resets, headers, keep-alive | HTTP/2, by [`build_server`] |
 //! | message sizes | each service, by these constants |
 //! | heartbeats and hellos, slots, lengths of texts | `agents` |
 //! | enrolments, refusals recorded as events | `enrolment` |
@@ -113,7 +113,7 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Builds a server with bounded HTTP/2 resources. A client that does not answer pings is
 /// disconnected, even if it stopped in the middle of a frame.
-pub fn bounded() -> Server {
+pub fn build_server() -> Server {
     Server::builder()
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))

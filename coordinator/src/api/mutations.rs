@@ -38,7 +38,7 @@ impl Mutation {
 
 /// Refuses overlong names. The state keeps them even if the command is rejected, and it has to fit
 /// into a snapshot.
-pub fn bounded(command: &Command) -> Result<(), Status> {
+pub fn check_name_lengths(command: &Command) -> Result<(), Status> {
     let names: Vec<&str> = match command {
         Command::SetDraining { node, .. }
         | Command::SetCordoned { node, .. }
@@ -212,10 +212,10 @@ mod tests {
                 .unwrap();
         let scaled = scale(v1::ScaleRequest { role: long, ..v1::ScaleRequest::default() }).unwrap();
         for mutation in [drained, scaled] {
-            assert!(bounded(&mutation.command).is_err(), "{:?}", mutation.command);
+            assert!(check_name_lengths(&mutation.command).is_err(), "{:?}", mutation.command);
         }
         assert!(
-            bounded(
+            check_name_lengths(
                 &drain(v1::DrainRequest {
                     instance_id: "i-1".to_owned(),
                     ..v1::DrainRequest::default()

@@ -101,7 +101,7 @@ impl Operators for OperatorsApi {
             cluster: self.leader.settings.user_data.cluster.clone(),
             revision: state.revision.0,
             term: raft.term,
-            leader_id: group::number(&state, raft.leader),
+            leader_id: group::find_number(&state, raft.leader),
             health: wire.into(),
             reasons,
             coordinators,
@@ -144,7 +144,7 @@ impl Operators for OperatorsApi {
         let history = state.events.iter().filter(|event| event.subject == name);
         let view = self.describe_slot(&state, &id, slot);
         Ok(Response::new(v1::Explanation {
-            sentences: explain::sentences(&state, &id, slot, &view, &gates),
+            sentences: explain::describe_slot(&state, &id, slot, &view, &gates),
             last_exit: explain::last_exit(&self.leader.observations(), &id, slot),
             slot: Some(view),
             gates: gates.iter().map(wire_gate).collect(),
@@ -392,7 +392,7 @@ impl OperatorsApi {
     /// Proposes a change. An error means that it was refused, or that its outcome is unknown.
     async fn mutate(&self, mutation: Result<Mutation, Status>) -> Reply<v1::Accepted> {
         let Mutation { request, command, note } = mutation?;
-        mutations::bounded(&command)?;
+        mutations::check_name_lengths(&command)?;
         let outcome = self.leader.propose_once(request, command).await;
         self.leader.wake.notify_one();
         let revision = outcome.map_err(|error| not_done(&self.leader, error))?;

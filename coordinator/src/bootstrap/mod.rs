@@ -217,7 +217,7 @@ impl<'a, S: RecordStore, J: Join, D: Disk> Bootstrap<'a, S, J, D> {
         cluster_id: String,
         record: ClusterRecord,
     ) -> Result<Progress, BootstrapError> {
-        let first = match saved_snapshot::first(self.store, &self.me.cluster, &record).await {
+        let first = match saved_snapshot::build_first(self.store, &self.me.cluster, &record).await {
             Ok(first) => first,
             // An operator can repeat the restore, and nothing is lost meanwhile.
             Err(error) => return Ok(Progress::Wait(with_causes(&error))),

@@ -26,14 +26,14 @@ pub enum SavedSnapshotError {
 }
 
 /// Builds the initial state, which has the same bytes for every founder of an incarnation.
-pub async fn first(
+pub async fn build_first(
     store: &impl RecordStore,
     cluster: &str,
     record: &ClusterRecord,
 ) -> Result<Snapshot, SavedSnapshotError> {
     let slots: BTreeMap<u32, CoordinatorSlot> = record.founders.clone();
     let (index, term, mut state) = match &record.restored {
-        None => (1, 1, coordinators::founded(slots, record.apply_version)),
+        None => (1, 1, coordinators::build_first_state(slots, record.apply_version)),
         Some(restored) => load(store, cluster, restored, slots).await?,
     };
 

@@ -47,7 +47,7 @@ struct Written {
 }
 
 impl StatusRecord {
-    /// Runs for ever; writes only while this coordinator leads.
+    /// Runs for ever, but writes only while this coordinator leads.
     pub async fn run(self) {
         let mut led_since_unix_ms = None;
         let mut written: Option<Written> = None;

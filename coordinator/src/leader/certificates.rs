@@ -1,7 +1,7 @@
 //! Remembers the newest certificate serial of each instance, so that older ones are refused.
 //!
-//! Not replicated: serials are ordered across terms (`vp_pki::Serial`), a rotation writes nothing
-//! to the log, and a new leader learns serials from the first hellos. Until then a stolen older
+//! They are not replicated, because serials are ordered across terms (`vp_pki::Serial`), and a
+//! new leader learns them from the first hellos. Until then a stolen older
 //! certificate would be accepted, but only from the instance's own address (`api::admission`),
 //! where the thief could read the newest one as well.
 

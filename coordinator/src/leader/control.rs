@@ -167,11 +167,8 @@ impl Control {
                 // The commands before this one took time, so if the node was acknowledged
                 // meanwhile, it is not lost.
                 fail_point!("control::fence_session");
-                if !self
-                    .leader
-                    .sessions
-                    .fence(node, obs.nodes.get(node).and_then(|observed| observed.last_ack_ms))
-                {
+                let last_ack_ms = obs.nodes.get(node).and_then(|observed| observed.last_ack_ms);
+                if !self.leader.sessions.fence(node, last_ack_ms) {
                     info!(%node, "heartbeat received meanwhile, node kept");
                     continue;
                 }

@@ -128,7 +128,7 @@ impl Leader {
     /// Returns a state that includes everything acknowledged before the call.
     ///
     /// # Errors
-    /// Not leader, too busy, stopping: nothing was read.
+    /// This member does not lead, is too busy or is stopping.
     pub async fn current(&self) -> Result<Arc<ClusterState>, RequestError> {
         self.raft.read_index().await?;
         Ok(self.state())
@@ -137,7 +137,7 @@ impl Leader {
     /// Proposes a command and waits until it is applied here. Returns its log index.
     ///
     /// # Errors
-    /// Rejected by `apply`, not leader, or outcome unknown.
+    /// `apply` has rejected the command, this member does not lead, or the outcome is unknown.
     pub async fn propose(&self, command: Command) -> Result<u64, CommandError> {
         self.propose_once(None, command).await
     }

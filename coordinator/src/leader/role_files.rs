@@ -1,7 +1,7 @@
 //! Certificates, keys and passwords that a role requests in its `role.yaml`. The leader sends them
 //! with the slot's assignment, and the agent writes the files into the slot's config directory.
 //!
-//! Not replicated: every new leader issues its own certificates under the same root, and new ones
+//! They are not replicated. Each leader issues its own certificates under one root, and new ones
 //! every month. The agent replaces the files while the role runs. etcd and Kubernetes read them
 //! again by themselves.
 

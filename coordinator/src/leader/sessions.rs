@@ -336,7 +336,7 @@ impl SessionTable {
         })
     }
 
-    /// Copies this memory into `obs`. For each slot only its holder's report of the current
+    /// Copies this memory into `obs`. For each slot only its holder's report of the held
     /// generation counts.
     pub fn observe(&self, state: &ClusterState, obs: &mut Observations) {
         obs.now_ms = self.now_ms();
@@ -347,8 +347,8 @@ impl SessionTable {
             entry.observe(obs.nodes.entry(node.clone()).or_default());
             for (slot, report) in &entry.slots {
                 let generation = Generation(report.generation);
-                if state.slots.get(slot).is_some_and(|current| {
-                    current.holder.as_ref() == Some(node) && current.generation == generation
+                if state.slots.get(slot).is_some_and(|held| {
+                    held.holder.as_ref() == Some(node) && held.generation == generation
                 }) {
                     let observed = ObservedSlot {
                         generation,

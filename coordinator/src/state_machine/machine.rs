@@ -101,7 +101,7 @@ impl Machine for ClusterMachine {
         };
         let voters = ids([&conf.voters, &conf.voters_outgoing]);
         let learners = ids([&conf.learners, &conf.learners_next]);
-        coordinators::configured(&mut self.state, index, &voters, &learners);
+        coordinators::record_membership(&mut self.state, index, &voters, &learners);
     }
 
     fn batch_done(&mut self, index: u64) {

@@ -98,7 +98,7 @@ impl Cluster {
     pub fn start(&mut self, id: u64) {
         let mut disk = open_disk(&self.directory.path().join(id.to_string()), id);
         if self.founders.contains(&id) {
-            let first = coordinators::founded(slots(&self.founders), LATEST);
+            let first = coordinators::build_first_state(slots(&self.founders), LATEST);
             disk = founded(disk, &self.founders, serde_json::to_vec(&first).unwrap());
         }
         let (machine, state, _) = ClusterMachine::new();

@@ -54,7 +54,7 @@ pub const TARGETS: &[(&str, Parser)] = &[
     ("saved-snapshot", saved_snapshot),
     ("sealed-root", sealed_root),
     ("stored-snapshot", stored_snapshot),
-    ("watchdog-datagram", |bytes| vp_agent::watchdog::renewal(bytes).is_some()),
+    ("watchdog-datagram", |bytes| vp_agent::watchdog::parse_renewal(bytes).is_some()),
     ("zookeeper-config", |bytes| text(bytes, |text| zookeeper::parse_config(text).is_some())),
 ];
 
@@ -140,7 +140,7 @@ fn coordinator_user_data(bytes: &[u8]) -> bool {
 
 fn desired_set(bytes: &[u8]) -> bool {
     v1::Desired::decode(bytes).is_ok_and(|desired| {
-        let _ = vp_agent::translate::wanted(&desired, [].iter());
+        let _ = vp_agent::translate::parse_desired(&desired, [].iter());
         true
     })
 }

@@ -20,7 +20,7 @@ const MOUNT_LINK: &str = "mounted";
 const UNMOUNT_RETRY: Duration = Duration::from_secs(2);
 
 /// Runs as root in `vp-role@SLOT` or `vp-root-role@SLOT`, and becomes the role's process.
-pub fn role(layout: &Layout, slot: &Slot) -> Result<Infallible> {
+pub fn exec_role(layout: &Layout, slot: &Slot) -> Result<Infallible> {
     logs::mark_start(std::io::stderr());
     let unit: Unit = Record::read(slot).context(NOT_ASSIGNED)?.unit;
     if let Some(deadline) = unit.deadline {
@@ -55,7 +55,7 @@ pub fn unmount() -> Result<()> {
 }
 
 /// Runs in `vp-watchdog@SLOT`, kills the role when its lease expires, and returns the exit code.
-pub fn watchdog(slot: &Slot) -> Result<i32> {
+pub fn run_watchdog(slot: &Slot) -> Result<i32> {
     let unit: Unit = Record::read(slot).context(NOT_ASSIGNED)?.unit;
     let deadline = unit.deadline.context("this role needs no lease")?;
     std::env::set_current_dir(&unit.run_dir).context("cannot enter the slot's run directory")?;

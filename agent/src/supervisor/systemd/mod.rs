@@ -26,7 +26,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::sleep;
 
 use self::bus::{Service, State};
-use super::{End, Exit, Status, Supervisor, Unit, ended};
+use super::{End, Exit, Status, Supervisor, Unit, wait_for_exit};
 use crate::clock::Instant;
 use crate::durable::{FileError, remove_file, replace_volatile};
 use crate::process_tree::{of_unit, wants_processor};
@@ -265,7 +265,7 @@ impl Task {
                 State::Running { pid } => {
                     self.report(Progress::Running { pid });
                     tokio::select! {
-                        () = ended(pid) => {}
+                        () = wait_for_exit(pid) => {}
                         Ok(()) = self.signals.changed() => {
                             let signal = *self.signals.borrow();
                             // After an error, the next connection sends the signal again.

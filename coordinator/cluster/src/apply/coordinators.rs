@@ -1,6 +1,6 @@
 //! Changes of the record of the coordinators.
 //!
-//! Raft's own membership entries decide who votes, and [`configured`] copies that into the state.
+//! Raft's own membership entries decide who votes, and [`record_membership`] copies that into the state.
 //! `coordinators::membership` decides which entry comes next.
 //!
 //! ```text
@@ -174,7 +174,10 @@ fn join(
 }
 
 /// Builds the first state of a new group. All founders support `apply_version`.
-pub fn founded(slots: BTreeMap<u32, CoordinatorSlot>, apply_version: u32) -> ClusterState {
+pub fn build_first_state(
+    slots: BTreeMap<u32, CoordinatorSlot>,
+    apply_version: u32,
+) -> ClusterState {
     ClusterState {
         apply_version,
         coordinators: Coordinators::founded(slots, apply_version),
@@ -184,7 +187,7 @@ pub fn founded(slots: BTreeMap<u32, CoordinatorSlot>, apply_version: u32) -> Clu
 
 /// Copies the group that Raft's membership entry at `index` made. During a joint configuration,
 /// `voters` and `learners` contain the members of both configurations.
-pub fn configured(
+pub fn record_membership(
     state: &mut ClusterState,
     index: u64,
     voters: &BTreeSet<MemberId>,

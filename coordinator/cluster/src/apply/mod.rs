@@ -90,46 +90,46 @@ fn change(
         Command::HaltResize { group, why } => groups::halt(state, *group, why, events),
         Command::FinishResize { group } => groups::finish_resize(state, *group, events),
         Command::NodeLost { node, session, silent_ms } => {
-            nodes::lost(state, node, *session, *silent_ms, events)
+            nodes::mark_lost(state, node, *session, *silent_ms, events)
         }
-        Command::NodeFenced { node } => nodes::fenced(state, node, events),
+        Command::NodeFenced { node } => nodes::mark_fenced(state, node, events),
         Command::SetDraining { node, draining } => nodes::drain(state, node, *draining, events),
         Command::SetCordoned { node, cordoned } => nodes::cordon(state, node, *cordoned, events),
         Command::ConfirmNodeTerminated { node, session, by } => {
             nodes::confirm_terminated(state, node, *session, by, events)
         }
         Command::ReleaseBrake { by, nodes } => nodes::release_brake(state, by, nodes, events),
-        Command::NodeRecovered { node } => nodes::recovered(state, node, events),
+        Command::NodeRecovered { node } => nodes::mark_recovered(state, node, events),
         Command::Plan(plan) => plan::apply_plan(state, before, plan, events),
         Command::MoveSlot { slot, to, empty_disk } => {
             slots::request_move(state, slot, to.as_ref(), *empty_disk, events)
         }
         Command::CancelMove { slot } => slots::cancel_move(state, slot, events),
         Command::SlotReleased { slot, generation, node } => {
-            slots::released(state, slot, *generation, node, events)
+            slots::record_release(state, slot, *generation, node, events)
         }
         Command::VolumeCreated { slot, generation, volume, zone } => {
-            slots::volume_created(state, slot, *generation, (volume, zone), events)
+            slots::record_volume(state, slot, *generation, (volume, zone), events)
         }
-        Command::VolumeLost { slot, volume } => slots::volume_lost(state, slot, volume, events),
+        Command::VolumeLost { slot, volume } => slots::forget_volume(state, slot, volume, events),
         Command::SlotInitialized { slot, generation } => {
-            slots::initialized(state, slot, *generation, events)
+            slots::mark_initialized(state, slot, *generation, events)
         }
-        Command::SlotExited { slot, exit } => slots::exited(state, slot, exit, events),
+        Command::SlotExited { slot, exit } => slots::record_exit(state, slot, exit, events),
         Command::SlotHung { slot, generation, at_ms } => {
-            slots::hung(state, slot, *generation, *at_ms, events)
+            slots::record_hang(state, slot, *generation, *at_ms, events)
         }
-        Command::HangsExpired { slot } => slots::hangs_expired(state, slot, events),
+        Command::HangsExpired { slot } => slots::forget_hangs(state, slot, events),
         Command::ResetSlot { slot, by } => slots::reset(state, slot, by, events),
         Command::FinishReset { slot } => slots::finish_reset(state, slot),
         Command::EnsembleBootstrapped { role, members } => {
-            slots::founded(state, role, members, events)
+            slots::record_founders(state, role, members, events)
         }
         Command::EnsembleConfigRead { role, version, voters, addresses } => {
-            slots::ensemble_config_read(state, role, *version, voters, addresses)
+            slots::record_config(state, role, *version, voters, addresses)
         }
         Command::MemberRemoved { slot, member_id } => {
-            slots::member_removed(state, slot, *member_id, events)
+            slots::forget_retired_member(state, slot, *member_id, events)
         }
         Command::Coordinators(change) => coordinators::change(state, change, events),
         Command::RaiseApplyVersion { to } => version::raise(state, *to, events),

@@ -68,7 +68,7 @@ pub fn register(
 }
 
 /// Records that all leases of the node have expired, unless it has a new session by now.
-pub fn lost(
+pub fn mark_lost(
     state: &mut ClusterState,
     node: &NodeId,
     session: Session,
@@ -85,7 +85,7 @@ pub fn lost(
     record_node_failure(state, node, events)
 }
 
-pub fn fenced(
+pub fn mark_fenced(
     state: &mut ClusterState,
     node: &NodeId,
     events: &mut Events,
@@ -101,7 +101,7 @@ pub fn fenced(
     if was_live { record_node_failure(state, node, events) } else { Ok(()) }
 }
 
-/// Like [`fenced`], but confirmed by an admin, because EC2 lists a terminated instance only for
+/// Like [`mark_fenced`], but confirmed by an admin, because EC2 lists a terminated instance only for
 /// an hour. Only a lost node can be confirmed. While the brake is on, no further node becomes lost
 /// before an operator confirms it as down ([`release_brake`]).
 pub fn confirm_terminated(
@@ -188,7 +188,7 @@ pub fn release_brake(
     Ok(())
 }
 
-pub fn recovered(
+pub fn mark_recovered(
     state: &mut ClusterState,
     node: &NodeId,
     events: &mut Events,

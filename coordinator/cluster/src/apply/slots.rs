@@ -97,7 +97,7 @@ pub fn cancel_move(
     Ok(())
 }
 
-pub fn released(
+pub fn record_release(
     state: &mut ClusterState,
     id: &SlotId,
     generation: Generation,
@@ -119,7 +119,7 @@ pub fn unassign(slot: &mut Slot, proof: Proof) {
     slot.proof = Some(proof);
 }
 
-pub fn volume_created(
+pub fn record_volume(
     state: &mut ClusterState,
     id: &SlotId,
     generation: Generation,
@@ -170,7 +170,7 @@ fn check_volume(
     Ok(())
 }
 
-pub fn volume_lost(
+pub fn forget_volume(
     state: &mut ClusterState,
     id: &SlotId,
     volume: &VolumeId,
@@ -187,7 +187,7 @@ pub fn volume_lost(
     Ok(())
 }
 
-pub fn initialized(
+pub fn mark_initialized(
     state: &mut ClusterState,
     id: &SlotId,
     generation: Generation,
@@ -205,7 +205,7 @@ pub fn initialized(
 }
 
 /// A process ended although nobody stopped it. A repeated proposal changes nothing.
-pub fn exited(
+pub fn record_exit(
     state: &mut ClusterState,
     id: &SlotId,
     exit: &Exit,
@@ -219,7 +219,7 @@ pub fn exited(
     Ok(())
 }
 
-pub fn hung(
+pub fn record_hang(
     state: &mut ClusterState,
     id: &SlotId,
     generation: Generation,
@@ -241,7 +241,7 @@ pub fn hung(
     Ok(())
 }
 
-pub fn hangs_expired(
+pub fn forget_hangs(
     state: &mut ClusterState,
     id: &SlotId,
     events: &mut Events,
@@ -274,7 +274,7 @@ pub fn finish_reset(state: &mut ClusterState, id: &SlotId) -> Result<(), Rejecti
 }
 
 /// Records the first configuration of an ensemble, which is decided only once.
-pub fn founded(
+pub fn record_founders(
     state: &mut ClusterState,
     role: &RoleName,
     members: &BTreeMap<SlotId, u32>,
@@ -293,7 +293,7 @@ pub fn founded(
 }
 
 /// Records the ensemble's member list, if it is newer than the recorded one.
-pub fn ensemble_config_read(
+pub fn record_config(
     state: &mut ClusterState,
     role: &RoleName,
     version: u64,
@@ -314,7 +314,7 @@ pub fn ensemble_config_read(
     Ok(())
 }
 
-pub fn member_removed(
+pub fn forget_retired_member(
     state: &mut ClusterState,
     id: &SlotId,
     member_id: u32,

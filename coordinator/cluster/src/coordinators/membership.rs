@@ -141,7 +141,7 @@ fn replace_fenced_member(
             gates.push(gate(dead.slot, GateReason::ReplacementMissing { member: old }));
             continue;
         };
-        if !caught_up(observed, new) {
+        if !has_caught_up(observed, new) {
             gates.push(gate(dead.slot, GateReason::MemberBehind { member: new }));
             continue;
         }
@@ -165,7 +165,7 @@ fn replace_member(
     let old = unwanted.map(|(id, _)| id).find(|id| *id != observed.leader)?;
     let has_voter = |slot: u32| list_voters(group, observed).any(|(_, member)| member.slot == slot);
     let (new, member) = list_learners(group, observed)
-        .find(|(id, member)| !has_voter(member.slot) && caught_up(observed, *id))?;
+        .find(|(id, member)| !has_voter(member.slot) && has_caught_up(observed, *id))?;
     checked_change(observed, member.slot, ([new].into(), [old].into()), gates)
 }
 
@@ -173,7 +173,7 @@ fn replace_member(
 fn grow(group: &Coordinators, observed: &ObservedGroup, gates: &mut Vec<Gate>) -> Option<Step> {
     let has_voter = |slot: u32| list_voters(group, observed).any(|(_, member)| member.slot == slot);
     let ready = list_learners(group, observed)
-        .filter(|(id, member)| !has_voter(member.slot) && caught_up(observed, *id));
+        .filter(|(id, member)| !has_voter(member.slot) && has_caught_up(observed, *id));
     let ready: Vec<(MemberId, u32)> = ready.map(|(id, member)| (id, member.slot)).collect();
     let needed = if observed.voters.len().is_multiple_of(2) { 1 } else { 2 };
     let slot = ready.first()?.1;
@@ -250,7 +250,7 @@ fn is_active(observed: &ObservedGroup, id: MemberId) -> bool {
     id == observed.leader || observed.peers.get(&id).is_some_and(|peer| peer.active)
 }
 
-pub(super) fn caught_up(observed: &ObservedGroup, id: MemberId) -> bool {
+pub(super) fn has_caught_up(observed: &ObservedGroup, id: MemberId) -> bool {
     observed.peers.get(&id).is_some_and(|peer| peer.active && peer.behind <= CAUGHT_UP_ENTRIES)
 }
 

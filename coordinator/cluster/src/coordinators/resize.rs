@@ -10,7 +10,7 @@
 
 use std::collections::BTreeMap;
 
-use super::membership::{ObservedGroup, caught_up};
+use super::membership::{ObservedGroup, has_caught_up};
 use crate::{
     groups::GroupReport,
     model::{
@@ -133,7 +133,7 @@ impl Running<'_> {
         let observed = self.observed;
         let ready = |slot: u32| {
             let (id, member) = group.of_slot(slot)?;
-            let answers = id == observed.leader || caught_up(observed, id);
+            let answers = id == observed.leader || has_caught_up(observed, id);
             let is_sound = !member.fenced && member.diverged_at.is_none();
             let launch = find_launch(self.state, self.auto_scaling, member)?;
             (observed.voters.contains(&id) && answers && is_sound).then_some((id, launch))

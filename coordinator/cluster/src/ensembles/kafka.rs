@@ -178,7 +178,7 @@ impl<'a> Brokers<'a> {
 }
 
 /// Returns the commands that remove the retired broker ids without replicas.
-pub fn removed(state: &ClusterState, obs: &Observations) -> Vec<Command> {
+pub fn find_removed(state: &ClusterState, obs: &Observations) -> Vec<Command> {
     let Some(kafka) = &obs.kafka else { return Vec::new() };
     let brokers = state.slots.iter().filter(|(id, _)| is_broker(state, id));
     let removals = brokers.filter_map(|(id, slot)| {

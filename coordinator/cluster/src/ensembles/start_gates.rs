@@ -1,6 +1,6 @@
 //! Whether the holder of a slot may start it. These gates never stop a slot that runs.
 
-use super::zookeeper::join;
+use super::zookeeper::choose_join_mode;
 use crate::{
     health::serving,
     model::{ClusterState, Gate, GateReason, Membership, Observations, ObservedVolume, SlotId},
@@ -66,7 +66,7 @@ fn check_zookeeper(
     else {
         return Some(GateReason::EnsembleNotFounded);
     };
-    let join = join(state, obs, id);
+    let join = choose_join_mode(state, obs, id);
     if !slot.initialized && ensemble.founders.contains(&slot.member_id) {
         return join.is_none().then_some(GateReason::FoundersWithoutNode);
     }

@@ -227,7 +227,7 @@ pub fn read_config(state: &ClusterState, obs: &Observations, role: &RoleName) ->
 }
 
 /// Returns the commands that remove the retired members that the ensemble no longer lists.
-pub fn removed(state: &ClusterState, obs: &Observations) -> Vec<Command> {
+pub fn find_removed(state: &ClusterState, obs: &Observations) -> Vec<Command> {
     let Some(config) = &obs.zookeeper else { return Vec::new() };
     let zookeeper = state.slots.iter().filter(|(id, _)| {
         state.role(id).is_some_and(|role| role.membership == Membership::ZooKeeper)
@@ -265,7 +265,7 @@ pub type Servers = Vec<(u32, String, bool)>;
 ///
 /// The founders' list may lack one founder that has no node at the moment, but never two. With one
 /// of an odd number missing, any two majorities still have a member in common.
-pub fn join(state: &ClusterState, obs: &Observations, id: &SlotId) -> Option<JoinMode> {
+pub fn choose_join_mode(state: &ClusterState, obs: &Observations, id: &SlotId) -> Option<JoinMode> {
     let slot = state.slots.get(id)?;
     state.holder(slot)?;
     let ensemble = state.ensembles.get(&id.role)?;
@@ -371,13 +371,13 @@ pub(crate) fn find_waiting_voter<'a>(
     Some(voter)
 }
 
-/// Returns how the holder of a slot starts it ([`join`]), and the member list that it starts with.
+/// Returns how the holder of a slot starts it ([`choose_join_mode`]), and the member list that it starts with.
 pub fn start_list(
     state: &ClusterState,
     obs: &Observations,
     id: &SlotId,
 ) -> Option<(JoinMode, Servers)> {
-    let join = join(state, obs, id)?;
+    let join = choose_join_mode(state, obs, id)?;
     let slot = state.slots.get(id)?;
     let (_, node) = state.holder(slot)?;
     let ensemble = state.ensembles.get(&id.role)?;

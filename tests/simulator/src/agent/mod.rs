@@ -20,7 +20,7 @@ use vp_agent::{
     shared::{Report, Shared},
     slot::Slot,
     supervisor::Status,
-    translate::{Wanted, wanted},
+    translate::{Wanted, parse_desired},
 };
 use vp_aws::ec2::{Instance, InstanceState};
 use vp_cluster::Launch;
@@ -251,8 +251,7 @@ impl World {
                 accepted: known.accepted,
                 released: known.released,
                 lease: assignment.and_then(|a| agent.shared.leases().deadline(slot, a.generation)),
-                volume_there: volume
-                    .is_some_and(|v| v.host == Some(machine) && !v.is_in_transition),
+                has_volume: volume.is_some_and(|v| v.host == Some(machine) && !v.is_in_transition),
                 known_role: true,
                 crashed: agent.crashes.get(slot).copied(),
                 hung: false,
@@ -372,7 +371,7 @@ impl Agent {
         let is_new = |set: &Arc<v1::Desired>| last.is_none_or(|last| !Arc::ptr_eq(last, set));
         let newest = self.shared.desired.borrow().clone().filter(is_new);
         let Some(newest) = newest else { return };
-        let wanted = wanted(&newest, std::iter::empty());
+        let wanted = parse_desired(&newest, std::iter::empty());
         let generations = wanted.assignments.iter().map(|(slot, a)| (slot.clone(), a.generation));
         let generations: Vec<(Slot, u64)> = generations.collect();
         if let Some(memory) = self.memory.taking(newest.term, newest.revision, &generations) {
