@@ -23,8 +23,7 @@ pub(crate) fn read_driver_facts<'a>(
         let Some(slot) = state.slots.get(id) else { return false };
         let node = slot.holder.as_ref().and_then(|holder| obs.nodes.get(holder));
         let heartbeat_ms = node.and_then(|node| node.last_heartbeat_ms);
-        let is_fresh =
-            heartbeat_ms.is_some_and(|at_ms| obs.now_ms.saturating_sub(at_ms) <= obs.lease_ms);
+        let is_fresh = heartbeat_ms.is_some_and(|at_ms| obs.elapsed_ms(at_ms) <= obs.lease_ms);
 
         // A worker decodes untrusted files, so it must not decide what the cluster costs.
         let is_trusted = state.role(id).is_some_and(|role| role.group == Group::Core);

@@ -174,7 +174,7 @@ pub fn low_disks(state: &ClusterState, obs: &Observations) -> Option<Alarm> {
     let (free_bytes, node) = low.first()?.clone();
     let kind =
         AlarmKind::LowDisk { node, free_mib: free_bytes >> 20, others: low.len() as u64 - 1 };
-    Some(Alarm { subject: CLUSTER.to_owned(), kind })
+    Some(Alarm::new(CLUSTER, kind))
 }
 
 /// Returns the problem that a slot reports in the fact `alarm` of its probe.

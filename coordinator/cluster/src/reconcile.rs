@@ -68,7 +68,7 @@ fn fixed_quorums(state: &ClusterState) -> impl Iterator<Item = &RoleName> {
 
 /// Records that the quorum has served, so from now on an empty disk must not create it again.
 fn record_first_service(state: &ClusterState, role: &RoleName) -> Option<Command> {
-    let ensemble = state.ensembles.get(role).filter(|ensemble| !ensemble.founders.is_empty())?;
+    let ensemble = state.founded_ensemble(role)?;
     let served = state.slots_of(role).any(|(_, slot)| slot.initialized);
     (served && ensemble.config_version == 0).then(|| Command::EnsembleConfigRead {
         role: role.clone(),

@@ -24,9 +24,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{info, warn};
 use vp_aws::ec2::Instance;
-use vp_cluster::{
-    ClusterState, Command, Generation, InstanceLifecycle, NodeId, Session, SlotId, Zone, groups,
-};
+use vp_cluster::{ClusterState, Command, Generation, NodeId, Session, SlotId, Zone, groups};
 use vp_common::role;
 use vp_pki::Certificate;
 use vp_proto::v1::{self, agent_message::Body, agents_server::Agents, coordinator_message};
@@ -181,12 +179,7 @@ fn is_terminating(leader: &Leader, group: &str, id: &NodeId) -> bool {
 
     let group = obs.auto_scaling.get(group);
     let instance = group.and_then(|group| group.instances.get(id));
-    instance.is_some_and(|instance| {
-        matches!(
-            instance.lifecycle,
-            InstanceLifecycle::TerminatingWait | InstanceLifecycle::Terminating
-        )
-    })
+    instance.is_some_and(|instance| !instance.is_active())
 }
 
 async fn register(
@@ -367,12 +360,8 @@ impl AgentSession {
         };
         let generation = Generation(pair.generation);
         let state = self.leader.state();
-        let held = state.slots.get(&slot).is_some_and(|held| {
-            held.holder.as_ref() == Some(&self.node)
-                && held.generation == generation
-                && held.releasing
-        });
-        if held {
+        let is_held = is_granted(&state, &self.node, &(slot.clone(), generation));
+        if is_held && state.slots[&slot].releasing {
             let command =
                 Command::SlotReleased { slot: slot.clone(), generation, node: self.node.clone() };
             if let Err(error) = self.leader.propose(command).await {

@@ -20,7 +20,7 @@ use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 use raft::eraftpb::Snapshot;
 use tracing::{info, warn};
-use vp_cluster::{CoordinatorSlot, Zone, apply::version};
+use vp_cluster::{CoordinatorSlot, Zone, apply::version, failure_detector::expired_after_ms};
 use vp_common::{ports::COORDINATOR_PORT, user_data::Coordinator, with_causes};
 
 pub use self::{disk::MemberIdentity, error::BootstrapError};
@@ -64,7 +64,7 @@ impl InstanceInfo {
             // The last running member of the earlier incarnation reads the new record within two
             // intervals. Then its leases must expire (docs/internals/fencing.md).
             restore_wait: 2 * RECORD_INTERVAL
-                + Duration::from_millis(data.lease_ms + data.lease_ms / 100 + 250),
+                + Duration::from_millis(expired_after_ms(data.lease_ms)),
             again: Duration::from_secs(1),
         }
     }

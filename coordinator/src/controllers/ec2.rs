@@ -132,7 +132,7 @@ impl Ec2Controller {
     fn volumes_pending(&self, state: &ClusterState) -> bool {
         let external = self.leader.external.lock();
         state.slots.iter().any(|(id, slot)| {
-            let owns = state.role(id).is_some_and(|role| role.volume);
+            let owns = state.needs_volume(id);
             let (Some(holder), true) = (&slot.holder, owns) else { return owns };
             let attached_to =
                 slot.volume.as_ref().and_then(|volume| external.observed.volumes.get(&volume.id));
@@ -258,7 +258,7 @@ impl Ec2Controller {
         }
         let is_live = |node: &NodeId| state.nodes.get(node).is_some_and(|node| node.is_live());
         for (id, slot) in &state.slots {
-            if !state.role(id).is_some_and(|role| role.volume) {
+            if !state.needs_volume(id) {
                 continue;
             }
             let observed = slot.volume.as_ref().and_then(|volume| {
@@ -404,9 +404,8 @@ impl Ec2Controller {
 
     /// Publishes the brokers' addresses for clients outside the cluster.
     async fn publish_brokers(&self, state: &ClusterState, loop_state: &mut LoopState) {
-        let kafka = state.slots.iter().filter(|(id, _)| {
-            state.role(id).is_some_and(|role| role.membership == Membership::Kafka)
-        });
+        let kafka =
+            state.slots.iter().filter(|(id, _)| state.has_membership(id, Membership::Kafka));
         let brokers: BTreeSet<String> = kafka
             .filter_map(|(_, slot)| Some(format!("{}:{KAFKA_PORT}", state.holder(slot)?.1.address)))
             .collect();

@@ -86,6 +86,10 @@ impl LoopState {
         now >= self.round + MAX_PAUSE
     }
 
+    fn is_active(&self, id: MemberId) -> bool {
+        self.answered_at.get(&id).is_some_and(|time| self.elapsed(*time) < ACTIVE_WITHIN)
+    }
+
     fn silent(&self, id: MemberId) -> Duration {
         let last_answer = self
             .answered_at
@@ -376,13 +380,7 @@ fn list_silent_members<'a>(
     own_id: MemberId,
     loop_state: &'a LoopState,
 ) -> impl Iterator<Item = (String, MemberId)> + 'a {
-    let is_silent = move |id: &MemberId| {
-        *id != own_id
-            && loop_state
-                .answered_at
-                .get(id)
-                .is_none_or(|answered_at| loop_state.elapsed(*answered_at) >= ACTIVE_WITHIN)
-    };
+    let is_silent = move |id: &MemberId| *id != own_id && !loop_state.is_active(*id);
     let members = state
         .coordinators
         .members
@@ -393,17 +391,12 @@ fn list_silent_members<'a>(
 
 fn observe_group(own_id: MemberId, group: &Group, loop_state: &LoopState) -> ObservedGroup {
     let ids = |list: &[u64]| list.iter().copied().map(MemberId).collect::<BTreeSet<MemberId>>();
-    let active = |id: &MemberId| {
-        loop_state
-            .answered_at
-            .get(id)
-            .is_some_and(|answered_at| loop_state.elapsed(*answered_at) < ACTIVE_WITHIN)
-    };
     let silent_ms =
         |id: MemberId| u64::try_from(loop_state.silent(id).as_millis()).unwrap_or(u64::MAX);
     let peers = group.peers.iter().map(|(id, peer)| (MemberId(*id), peer));
     let peers = peers.map(|(id, peer)| {
-        (id, ObservedPeer { active: active(&id), behind: peer.behind, silent_ms: silent_ms(id) })
+        let active = loop_state.is_active(id);
+        (id, ObservedPeer { active, behind: peer.behind, silent_ms: silent_ms(id) })
     });
     ObservedGroup {
         leader: own_id,

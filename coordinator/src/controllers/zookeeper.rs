@@ -212,8 +212,7 @@ async fn set_acls(client: &Client) -> bool {
 fn founded_ensemble(state: &ClusterState) -> Option<RoleName> {
     let (role, _) =
         state.spec.roles.iter().find(|(_, role)| role.membership == Membership::ZooKeeper)?;
-    let founded = state.ensembles.get(role).is_some_and(|ensemble| !ensemble.founders.is_empty());
-    founded.then(|| role.clone())
+    state.is_founded(role).then(|| role.clone())
 }
 
 fn addresses(state: &ClusterState, role: &RoleName) -> String {

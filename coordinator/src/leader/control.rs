@@ -301,7 +301,7 @@ fn update_alarms(
 ) -> Vec<Alarm> {
     let user_data = &leader.settings.user_data;
     // A new leader has not received every heartbeat yet.
-    if obs.now_ms.saturating_sub(obs.leading_since_ms) < user_data.lease_ms {
+    if obs.elapsed_ms(obs.leading_since_ms) < user_data.lease_ms {
         return Vec::new();
     }
 

@@ -102,8 +102,7 @@ impl Leader {
         let state = self.state();
         self.sessions.observe(&state, &mut obs);
         let external = self.external.lock();
-        obs.nodes_joining =
-            external.nodes == 0 || obs.now_ms.saturating_sub(external.joined_ms) < JOINING_MS;
+        obs.nodes_joining = external.nodes == 0 || obs.elapsed_ms(external.joined_ms) < JOINING_MS;
         let group = &state.coordinators;
         // Coordinators that were not asked yet count as alive, so that no zone counts as lost.
         let answers = |slot: u32| {

@@ -49,14 +49,14 @@ pub fn active_alarms(state: &ClusterState, obs: &Observations) -> Vec<Alarm> {
     let roles = health::sort_roles_by_dependency(state).into_iter().filter_map(|(name, role)| {
         let kind =
             check_minimum(state, obs, name, role).or_else(|| check_serving(state, obs, name))?;
-        Some(Alarm { subject: name.to_string(), kind })
+        Some(Alarm::new(name, kind))
     });
     let slots = state.slots.iter().filter_map(|(id, slot)| {
         let kind = find_hang_loop(obs, id, slot)
             .or_else(|| find_blocked_rebuild(state, obs, id, slot))
             .or_else(|| find_crash_loop(obs, id, slot))
             .or_else(|| health::reported_alarm(obs, id, slot))?;
-        Some(Alarm { subject: id.to_string(), kind })
+        Some(Alarm::new(id, kind))
     });
     // What a running process reports, such as stalled jobs, usually follows from the others.
     let (reported, restart_loops): (Vec<_>, Vec<_>) =
@@ -85,7 +85,7 @@ fn check_serving(state: &ClusterState, obs: &Observations, name: &RoleName) -> O
         let delay_ms = if served { ALARM_DELAY_MS } else { FIRST_START_ALARM_DELAY_MS };
         obs.unhealthy_since_ms
             .get(*id)
-            .is_some_and(|since_ms| obs.now_ms.saturating_sub(*since_ms) >= delay_ms)
+            .is_some_and(|since_ms| obs.elapsed_ms(*since_ms) >= delay_ms)
     };
     let mut overdue = state.slots_of(name).filter(overdue);
     let (slot, details) = overdue.next()?;

@@ -17,7 +17,7 @@ pub use plan::LAST_MEMBER_ID;
 pub(crate) use plan::{free_member_id, try_plan};
 pub use spec::MAX_SLOTS;
 
-use crate::model::{ClusterState, Command, Rejection, Revision};
+use crate::model::{ClusterState, Command, Lifecycle, Node, Rejection, Revision, Session};
 
 /// Applies one command at a Raft index. Equal states and commands give equal results.
 ///
@@ -61,17 +61,22 @@ fn change(
             cpu_millis,
             agent_version,
         } => {
-            let machine = nodes::Machine {
-                address,
-                zone,
+            let record = Node {
+                address: address.clone(),
+                zone: zone.clone(),
                 group: *group,
-                instance_type,
-                image,
+                instance_type: instance_type.clone(),
+                image: image.clone(),
                 memory_mib: *memory_mib,
                 cpu_millis: *cpu_millis,
-                agent_version,
+                session: Session(state.revision.0),
+                lifecycle: Lifecycle::Ready,
+                cordoned: false,
+                leaving: None,
+                agent_version: agent_version.clone(),
+                confirmed_terminated_by: None,
             };
-            nodes::register(state, node, &machine, events)
+            nodes::register(state, node, record, events)
         }
         Command::SetGroupBounds { group, min, max } => {
             groups::set_bounds(state, *group, *min, *max, events)

@@ -4,45 +4,17 @@ use std::collections::BTreeMap;
 
 use super::{events::Events, groups::record_node_failure, lookup::node_mut, spec::create_slots};
 use crate::model::{
-    BrakeRelease, CLUSTER, ClusterState, EventKind, Group, Lifecycle, Node, NodeId, Rejection,
-    Session, Zone,
+    BrakeRelease, CLUSTER, ClusterState, EventKind, Lifecycle, Node, NodeId, Rejection, Session,
 };
-
-/// What an instance reports when it registers.
-pub struct Machine<'a> {
-    pub address: &'a str,
-    pub zone: &'a Zone,
-    pub group: Group,
-    pub instance_type: &'a str,
-    pub image: &'a str,
-    pub memory_mib: u32,
-    pub cpu_millis: u32,
-    pub agent_version: &'a str,
-}
 
 pub fn register(
     state: &mut ClusterState,
     id: &NodeId,
-    machine: &Machine<'_>,
+    mut new: Node,
     events: &mut Events,
 ) -> Result<(), Rejection> {
-    let mut new = Node {
-        address: machine.address.to_owned(),
-        zone: machine.zone.clone(),
-        group: machine.group,
-        instance_type: machine.instance_type.to_owned(),
-        image: machine.image.to_owned(),
-        memory_mib: machine.memory_mib,
-        cpu_millis: machine.cpu_millis,
-        session: Session(state.revision.0),
-        lifecycle: Lifecycle::Ready,
-        cordoned: false,
-        leaving: None,
-        agent_version: machine.agent_version.to_owned(),
-        confirmed_terminated_by: None,
-    };
     if let Some(old) = state.nodes.get(id) {
-        if matches!(old.lifecycle, Lifecycle::Lost | Lifecycle::Fenced) {
+        if !old.is_live() {
             return Err(Rejection::NodeState { node: id.clone(), lifecycle: old.lifecycle });
         }
         if old.zone != new.zone {
@@ -77,7 +49,7 @@ pub fn mark_lost(
 ) -> Result<(), Rejection> {
     let record = node_mut(state, node)?;
     check_session(node, record, session)?;
-    if matches!(record.lifecycle, Lifecycle::Lost | Lifecycle::Fenced) {
+    if !record.is_live() {
         return Err(Rejection::NodeState { node: node.clone(), lifecycle: record.lifecycle });
     }
     record.lifecycle = Lifecycle::Lost;

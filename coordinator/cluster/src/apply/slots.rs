@@ -23,7 +23,7 @@ pub fn request_move(
     let Some((from, node)) = state.holder(slot) else {
         return Err(Rejection::NoHolder { slot: id.clone() });
     };
-    if matches!(node.lifecycle, Lifecycle::Lost | Lifecycle::Fenced) {
+    if !node.is_live() {
         return Err(Rejection::NodeState { node: from.clone(), lifecycle: node.lifecycle });
     }
     if slot.node.is_some() {
@@ -193,7 +193,7 @@ pub fn mark_initialized(
     generation: Generation,
     events: &mut Events,
 ) -> Result<(), Rejection> {
-    let needs_volume = state.role(id).is_some_and(|role| role.volume);
+    let needs_volume = state.needs_volume(id);
     let slot = slot_at(state, id, generation)?;
     let Some(holder) = slot.holder.clone().filter(|_| !needs_volume || slot.volume.is_some())
     else {

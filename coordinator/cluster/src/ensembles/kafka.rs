@@ -100,7 +100,7 @@ fn plan_evacuation(state: &ClusterState, obs: &Observations) -> Option<Result<Re
 }
 
 fn is_broker(state: &ClusterState, id: &SlotId) -> bool {
-    state.role(id).is_some_and(|role| role.membership == Membership::Kafka)
+    state.has_membership(id, Membership::Kafka)
 }
 
 struct Leaving<'a> {

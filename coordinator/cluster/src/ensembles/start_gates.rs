@@ -61,9 +61,7 @@ fn check_zookeeper(
     address: &str,
 ) -> Option<GateReason> {
     let slot = state.slots.get(id)?;
-    let Some(ensemble) =
-        state.ensembles.get(&id.role).filter(|ensemble| !ensemble.founders.is_empty())
-    else {
+    let Some(ensemble) = state.founded_ensemble(&id.role) else {
         return Some(GateReason::EnsembleNotFounded);
     };
     let join = choose_join_mode(state, obs, id);

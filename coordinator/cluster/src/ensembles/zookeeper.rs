@@ -213,7 +213,7 @@ impl<'a> MemberList<'a> {
 
 /// Records a newer member list in the log.
 pub fn read_config(state: &ClusterState, obs: &Observations, role: &RoleName) -> Option<Command> {
-    let ensemble = state.ensembles.get(role).filter(|ensemble| !ensemble.founders.is_empty())?;
+    let ensemble = state.founded_ensemble(role)?;
     let config = obs
         .zookeeper
         .as_ref()
@@ -229,9 +229,8 @@ pub fn read_config(state: &ClusterState, obs: &Observations, role: &RoleName) ->
 /// Returns the commands that remove the retired members that the ensemble no longer lists.
 pub fn find_removed(state: &ClusterState, obs: &Observations) -> Vec<Command> {
     let Some(config) = &obs.zookeeper else { return Vec::new() };
-    let zookeeper = state.slots.iter().filter(|(id, _)| {
-        state.role(id).is_some_and(|role| role.membership == Membership::ZooKeeper)
-    });
+    let zookeeper =
+        state.slots.iter().filter(|(id, _)| state.has_membership(id, Membership::ZooKeeper));
     let removed = zookeeper.filter_map(|(id, slot)| {
         let old = slot.retired_member?;
         let replaced =
@@ -316,7 +315,7 @@ fn returning_voter(
 /// Whether a quorum may exist although its member list could not be read: a member reports that it
 /// serves, or this leader is too new to know.
 fn may_have_quorum(state: &ClusterState, obs: &Observations, role: &RoleName) -> bool {
-    let is_recent = |at_ms: u64| obs.now_ms.saturating_sub(at_ms) <= expired_after_ms(obs.lease_ms);
+    let is_recent = |at_ms: u64| obs.elapsed_ms(at_ms) <= expired_after_ms(obs.lease_ms);
     let is_heard = |slot: &Slot| {
         let node = slot.holder.as_ref().and_then(|holder| obs.nodes.get(holder));
         node.and_then(|node| node.last_heartbeat_ms).is_some_and(is_recent)
@@ -342,7 +341,7 @@ pub(crate) fn awaits_vote(
     id: &SlotId,
     slot: &Slot,
 ) -> bool {
-    let is_zookeeper = state.role(id).is_some_and(|role| role.membership == Membership::ZooKeeper);
+    let is_zookeeper = state.has_membership(id, Membership::ZooKeeper);
     let votes =
         obs.zookeeper.as_ref().is_some_and(|list| list.voters.contains_key(&slot.member_id));
     is_zookeeper && slot.retired_member.is_some() && !votes && !state.is_surplus(id)

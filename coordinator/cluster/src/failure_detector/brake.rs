@@ -75,7 +75,7 @@ fn too_many(silent: usize, of: usize) -> bool {
 /// The brake stays on for one full detection time after the limit was last exceeded, because
 /// nodes return one after another. Otherwise the last ones would be evicted.
 fn in_cooldown(exceeded_ms: Option<u64>, obs: &Observations) -> bool {
-    exceeded_ms.is_some_and(|at| obs.now_ms.saturating_sub(at) <= expired_after_ms(obs.lease_ms))
+    exceeded_ms.is_some_and(|at| obs.elapsed_ms(at) <= expired_after_ms(obs.lease_ms))
 }
 
 /// Where the brake is on, and which zones are lost as a whole.

@@ -46,8 +46,8 @@ pub fn record_hangs(
 pub fn facts(state: &ClusterState, obs: &Observations) -> Vec<Command> {
     let mut facts = Vec::new();
     for (id, slot) in &state.slots {
-        let quiet_ms = obs.since_hang.get(id).map(|last| obs.now_ms.saturating_sub(last.since_ms));
-        let known = slot.holder.as_ref().and_then(|holder| slot.hangs.get(holder));
+        let quiet_ms = obs.since_hang.get(id).map(|last| obs.elapsed_ms(last.since_ms));
+        let known = slot.hangs_on_holder();
         match obs.slot(id, slot.generation).and_then(|report| report.hang.as_ref()) {
             // The agent repeats each hang in its reports for ten minutes.
             Some(hang) => {
@@ -77,6 +77,6 @@ pub fn node_to_avoid(slot: &Slot) -> Option<&NodeId> {
 
 /// Whether neither another start nor another node has helped.
 pub fn persists(slot: &Slot) -> bool {
-    let on_holder = slot.holder.as_ref().and_then(|holder| slot.hangs.get(holder));
+    let on_holder = slot.hangs_on_holder();
     on_holder.is_some_and(|on_holder| slot.hangs.len() > 1 || on_holder.count > HANGS_THAT_MOVE)
 }

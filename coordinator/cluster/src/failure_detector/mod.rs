@@ -53,7 +53,7 @@ pub(crate) fn is_long_silent(obs: &Observations, id: &NodeId) -> bool {
 /// Returns how long a node has sent no heartbeat. Time before this leader was elected or before its
 /// last pause does not count.
 fn silent_ms(obs: &Observations, observed: Option<&ObservedNode>) -> u64 {
-    obs.now_ms.saturating_sub(last_contact_ms(obs, observed).max(obs.running_since_ms))
+    obs.elapsed_ms(last_contact_ms(obs, observed).max(obs.running_since_ms))
 }
 
 /// The leader's reply to a heartbeat renews the lease, which the agent counts from the time when it
@@ -209,7 +209,7 @@ pub fn find_recorded_brake(state: &ClusterState) -> Option<Group> {
 
 /// Whether the leader has run for a full detection time, and so knows which nodes are silent.
 pub fn knows_silent_nodes(obs: &Observations) -> bool {
-    let watched_ms = obs.now_ms.saturating_sub(obs.leading_since_ms.max(obs.running_since_ms));
+    let watched_ms = obs.elapsed_ms(obs.leading_since_ms.max(obs.running_since_ms));
     watched_ms > expired_after_ms(obs.lease_ms)
 }
 
@@ -300,10 +300,7 @@ fn classify_nodes<'a>(
                 continue;
             }
             // Only a heartbeat that this leader received shows that the node has recovered.
-            let heartbeat_ms = observed.and_then(|observed| observed.last_heartbeat_ms);
-            if heartbeat_ms
-                .is_some_and(|at| obs.now_ms.saturating_sub(at) <= suspected_after_ms(obs.lease_ms))
-            {
+            if has_recent_heartbeat(obs, id) {
                 summary.recovered.push(id);
             }
         }
@@ -324,7 +321,7 @@ fn suppressed_by_own_pause(state: &ClusterState, obs: &Observations) -> Vec<Gate
         return Vec::new();
     }
     let overdue = |observed: Option<&ObservedNode>| {
-        obs.now_ms.saturating_sub(last_contact_ms(obs, observed)) > limit_ms
+        obs.elapsed_ms(last_contact_ms(obs, observed)) > limit_ms
             && silent_ms(obs, observed) <= limit_ms
     };
     let suppressed =
@@ -343,7 +340,7 @@ impl EvictionRateLimiter {
     fn of(state: &ClusterState, obs: &Observations, group: Group) -> Self {
         let per_minute = state.spec.policy.max_evictions_per_minute;
         let of_group = obs.declared_lost_ms.values().filter(|(of, _)| *of == group);
-        let ages = of_group.map(|(_, at)| obs.now_ms.saturating_sub(*at));
+        let ages = of_group.map(|(_, at)| obs.elapsed_ms(*at));
         let (recent, oldest_ms) = ages
             .filter(|age_ms| *age_ms < EVICTION_WINDOW_MS)
             .fold((0, 0), |(recent, oldest_ms), age_ms| (recent + 1, oldest_ms.max(age_ms)));

@@ -198,9 +198,8 @@ impl<'a> ManagedGroup<'a> {
 
         // Lifecycle hooks come first, because the proof that a lost node is gone waits for them.
         for (id, instance) in &observed.instances {
-            let is_unused = self.state.nodes.get(id).is_none_or(|node| {
-                matches!(node.lifecycle, Lifecycle::Lost | Lifecycle::Fenced) || has_left(id, node)
-            });
+            let is_unused =
+                self.state.nodes.get(id).is_none_or(|node| !node.is_live() || has_left(id, node));
             if instance.lifecycle == InstanceLifecycle::TerminatingWait && is_unused {
                 calls.push(Call::CompleteTermination { name: name.clone(), instance: id.clone() });
             }

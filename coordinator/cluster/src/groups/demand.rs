@@ -109,6 +109,6 @@ impl ManagedGroup<'_> {
 
         let observed_since_ms = known_since_ms.max(obs.running_since_ms);
         let quiet_since_ms = wanted_ms.chain(braked_ms).fold(observed_since_ms, u64::max);
-        obs.now_ms.saturating_sub(quiet_since_ms)
+        obs.elapsed_ms(quiet_since_ms)
     }
 }

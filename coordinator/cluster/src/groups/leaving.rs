@@ -191,7 +191,7 @@ impl<'a> ManagedGroup<'a> {
         // AWS replaces a dead instance, and its replacement may join before the death is noticed.
         let last_join = obs.scaling.last_join.get(&self.group);
         let is_count_reliable = last_join.is_some_and(|(session, at_ms)| {
-            obs.now_ms.saturating_sub(*at_ms) >= obs.lease_ms
+            obs.elapsed_ms(*at_ms) >= obs.lease_ms
                 && staying
                     .iter()
                     .all(|(id, node)| node.session <= *session && self.has_recent_heartbeat(id))

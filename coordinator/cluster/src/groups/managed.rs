@@ -81,7 +81,7 @@ impl<'a> ManagedGroup<'a> {
 
     pub(super) fn is_overdue(self, since_ms: Option<&u64>) -> bool {
         let timeout_ms = u64::from(self.spec.timeout_s) * 1000;
-        since_ms.is_some_and(|since_ms| self.obs.now_ms.saturating_sub(*since_ms) >= timeout_ms)
+        since_ms.is_some_and(|since_ms| self.obs.elapsed_ms(*since_ms) >= timeout_ms)
     }
 
     pub(super) fn has_failed_to_join(self, id: &NodeId) -> bool {

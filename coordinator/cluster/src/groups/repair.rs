@@ -158,6 +158,10 @@ impl<'a> ManagedGroup<'a> {
 
     /// Whether the leaving nodes can only go on after this faulty one, so that it must go first.
     fn blocks_all_leavers(self, faulty: &NodeId) -> bool {
+        if self.group != Group::Core {
+            return false;
+        }
+
         let state = self.state;
         let unready = find_unready_nodes(state, self.obs);
         let staying = state.staying(self.group, None);
@@ -166,7 +170,7 @@ impl<'a> ManagedGroup<'a> {
                 let is_starting = unready.contains(id) && diagnose(self.obs, id, node).is_none();
                 self.has_recent_heartbeat(id) && !is_starting
             });
-        if self.group != Group::Core || !has_settled {
+        if !has_settled {
             return false;
         }
 

@@ -50,7 +50,7 @@ pub fn find_unhealthy_nodes<'a>(
 ) -> BTreeSet<&'a NodeId> {
     let failing = state.slots.iter().filter(|(id, slot)| {
         let since_ms = obs.unhealthy_since_ms.get(*id).copied().unwrap_or(obs.now_ms);
-        let is_overdue = obs.now_ms.saturating_sub(since_ms) >= FIRST_START_ALARM_DELAY_MS;
+        let is_overdue = obs.elapsed_ms(since_ms) >= FIRST_START_ALARM_DELAY_MS;
         let has_failed_probe = obs.phase(id, slot.generation) == Phase::Unhealthy;
         !is_healthy(obs, id, slot) && (slot.initialized || has_failed_probe || is_overdue)
     });
@@ -89,7 +89,7 @@ pub fn report(state: &ClusterState, obs: &Observations) -> Vec<GroupReport> {
             unhealthy,
             leaving: count(state.nodes_of(group).filter(|(_, node)| node.leaving.is_some())),
             demand: estimate_demand(state, obs).filter(|_| group == Group::Workers),
-            signal_age_ms: signal_ms.map(|at_ms| obs.now_ms.saturating_sub(at_ms)),
+            signal_age_ms: signal_ms.map(|at_ms| obs.elapsed_ms(at_ms)),
             resize: status.resize.clone(),
             replaced: count(staying.iter().filter(|(_, node)| !state.is_outdated(node))),
             is_alarm: managed.find_alarm(&gates).is_some(),
@@ -115,7 +115,7 @@ pub fn explain(state: &ClusterState, obs: &Observations, group: Group) -> Vec<St
     let Some(Demand { work_s, tasks, cores, vcpus, nodes, drained, wanted, stuck }) =
         estimate_demand(state, obs)
     else {
-        let age_s = obs.scaling.signal_ms.map(|at_ms| obs.now_ms.saturating_sub(at_ms) / 1000);
+        let age_s = obs.scaling.signal_ms.map(|at_ms| obs.elapsed_ms(at_ms) / 1000);
         sentences.push(match age_s {
             Some(age_s) => format!("the driver's last report is {age_s} s old, so the size stays"),
             None => "the driver has not reported its work, so the size stays".to_owned(),

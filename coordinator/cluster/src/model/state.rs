@@ -16,7 +16,7 @@ use super::{
     ids::{Generation, NodeId, Revision, RoleName, Session, SlotId, VolumeId, Zone},
     node::{Lifecycle, Node, Proof},
     requests::Requests,
-    spec::{RoleSpec, Spec},
+    spec::{Membership, RoleSpec, Spec},
 };
 
 /// How many events the state keeps; older ones are dropped, first in first out.
@@ -82,9 +82,13 @@ impl Slot {
         self.requested_move.as_ref().is_some_and(|requested| requested.empty_disk)
     }
 
+    pub fn hangs_on_holder(&self) -> Option<&Hangs> {
+        self.hangs.get(self.holder.as_ref()?)
+    }
+
     /// Returns what follows the last hang of its process.
     pub fn after_hang(&self) -> AfterHang {
-        let on_holder = self.holder.as_ref().and_then(|holder| self.hangs.get(holder));
+        let on_holder = self.hangs_on_holder();
         match self.hangs.len() {
             1 if on_holder.is_some_and(|on_holder| on_holder.count >= HANGS_THAT_MOVE) => {
                 if self.node.is_some() { AfterHang::Stay } else { AfterHang::Move }
@@ -207,9 +211,21 @@ impl ClusterState {
         self.spec.roles.get(&slot.role)
     }
 
-    /// Whether the role's quorum has its initial members.
+    pub fn has_membership(&self, slot: &SlotId, membership: Membership) -> bool {
+        self.role(slot).is_some_and(|role| role.membership == membership)
+    }
+
+    pub fn needs_volume(&self, slot: &SlotId) -> bool {
+        self.role(slot).is_some_and(|role| role.volume)
+    }
+
+    /// Returns the role's ensemble, once it has its initial members.
+    pub fn founded_ensemble(&self, role: &RoleName) -> Option<&Ensemble> {
+        self.ensembles.get(role).filter(|ensemble| !ensemble.founders.is_empty())
+    }
+
     pub fn is_founded(&self, role: &RoleName) -> bool {
-        self.ensembles.get(role).is_some_and(|ensemble| !ensemble.founders.is_empty())
+        self.founded_ensemble(role).is_some()
     }
 
     /// Lists the slots of one role, in index order.

@@ -5,11 +5,11 @@
 use super::{
     builder::PlanBuilder,
     capacity::{PlacementRequest, VacantSlot},
-    rebuilds::check_rebuild,
+    rebuilds::{check_rebuild, check_session_ended},
 };
 use crate::{
     health::{is_healthy, serving},
-    model::{Action, Fencing, GateReason, Membership, ObservedKafka, SlotId},
+    model::{Action, Fencing, GateReason, Membership, SlotId},
 };
 
 impl<'a> PlanBuilder<'a> {
@@ -36,7 +36,7 @@ impl<'a> PlanBuilder<'a> {
 
     fn remaining_disk_wait_ms(&self, vacant: &VacantSlot<'a>) -> Option<u64> {
         let since_ms = self.obs.waiting_for_disk_since_ms.get(vacant.id);
-        let waited_ms = since_ms.map_or(0, |since_ms| self.obs.now_ms.saturating_sub(*since_ms));
+        let waited_ms = since_ms.map_or(0, |since_ms| self.obs.elapsed_ms(*since_ms));
         self.state
             .spec
             .volume_wait_ms
@@ -80,7 +80,7 @@ impl<'a> PlanBuilder<'a> {
             return Ok(());
         }
         let kafka = self.obs.kafka.as_ref().ok_or(GateReason::KafkaUnreadable)?;
-        self.check_old_session(vacant, kafka)?;
+        check_session_ended(kafka, slot.member_id)?;
         if let Some(other) = self.other_broker_down(vacant) {
             return Err(GateReason::OtherBrokerDown { slot: other.clone() });
         }
@@ -94,20 +94,6 @@ impl<'a> PlanBuilder<'a> {
             return Ok(());
         }
         Err(GateReason::BrokerInSync { broker: slot.member_id, remaining_ms })
-    }
-
-    fn check_old_session(
-        &self,
-        vacant: &VacantSlot<'a>,
-        kafka: &ObservedKafka,
-    ) -> Result<(), GateReason> {
-        let broker = vacant.slot.member_id;
-        match kafka.registered.get(&broker) {
-            Some(address) => {
-                Err(GateReason::BrokerSessionActive { broker, address: address.clone() })
-            }
-            None => Ok(()),
-        }
     }
 
     /// Finds another broker that has data, or will have it, and is not healthy. Brokers that also

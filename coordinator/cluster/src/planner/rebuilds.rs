@@ -8,8 +8,8 @@ use crate::{
     failure_detector::silent_nodes,
     health::{is_damaged, is_healthy, serving},
     model::{
-        ClusterState, ExternalText, GateReason, Membership, Observations, ObservedPartition, Slot,
-        SlotId,
+        ClusterState, ExternalText, GateReason, Membership, Observations, ObservedKafka,
+        ObservedPartition, Slot, SlotId,
     },
 };
 
@@ -73,9 +73,7 @@ fn find_unreliable_member<'a>(
 /// broker that stays in sync has the only complete copy.
 fn check_partitions(obs: &Observations, broker: u32) -> Result<(), GateReason> {
     let kafka = obs.kafka.as_ref().ok_or(GateReason::KafkaUnreadable)?;
-    if let Some(address) = kafka.registered.get(&broker) {
-        return Err(GateReason::BrokerSessionActive { broker, address: address.clone() });
-    }
+    check_session_ended(kafka, broker)?;
 
     let is_complete_elsewhere = |partition: &ObservedPartition| {
         let mut others = partition.replicas.iter().filter(|replica| **replica != broker);
@@ -89,4 +87,11 @@ fn check_partitions(obs: &Observations, broker: u32) -> Result<(), GateReason> {
         }
     }
     Ok(())
+}
+
+pub(super) fn check_session_ended(kafka: &ObservedKafka, broker: u32) -> Result<(), GateReason> {
+    match kafka.registered.get(&broker) {
+        Some(address) => Err(GateReason::BrokerSessionActive { broker, address: address.clone() }),
+        None => Ok(()),
+    }
 }

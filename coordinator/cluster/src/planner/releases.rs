@@ -62,12 +62,10 @@ pub(super) fn plan_releases<'a>(
         };
         // The agent of a lost node can open no session, so it is not asked to stop anything. If it
         // was asked before, its report still counts while the old session is open.
-        if matches!(node.lifecycle, Lifecycle::Lost | Lifecycle::Fenced) {
+        if !node.is_live() {
             continue;
         }
-        let lost_disk = state.role(id).is_some_and(|role| role.volume)
-            && slot.volume.is_none()
-            && slot.initialized;
+        let lost_disk = state.needs_volume(id) && slot.volume.is_none() && slot.initialized;
         if lost_disk || find_waiting_voter(state, obs, id, slot).is_some() {
             planner.releases.push(id);
         } else if state.is_surplus(id) {
@@ -424,8 +422,7 @@ impl<'a> MemberHealth<'a> {
         let mut unhealthy: BTreeMap<&'a RoleName, Vec<&'a SlotId>> = BTreeMap::new();
         // Two surplus ZooKeeper members that never started must not wait for each other.
         let never_joined = |id: &SlotId, slot: &Slot| {
-            let zookeeper =
-                state.role(id).is_some_and(|role| role.membership == Membership::ZooKeeper);
+            let zookeeper = state.has_membership(id, Membership::ZooKeeper);
             zookeeper && !slot.releasing && scale_in_blocker(state, obs, id, slot).is_none()
         };
         for (id, slot) in &state.slots {

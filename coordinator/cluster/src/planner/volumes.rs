@@ -46,11 +46,10 @@ pub fn lost_volumes(state: &ClusterState, obs: &Observations) -> Vec<Command> {
 /// Lists the slots that need a new volume, and its zone. A slot whose volume was lost gets a new
 /// one only when it is assigned again.
 pub fn slots_without_volume(state: &ClusterState) -> Vec<(&SlotId, &Zone)> {
-    let owns_volume = |id: &SlotId| state.role(id).is_some_and(|role| role.volume);
     let lacking = state
         .slots
         .iter()
-        .filter(|(id, slot)| owns_volume(id) && slot.volume.is_none() && !slot.initialized);
+        .filter(|(id, slot)| state.needs_volume(id) && slot.volume.is_none() && !slot.initialized);
     lacking.filter_map(|(id, slot)| Some((id, &state.holder(slot)?.1.zone))).collect()
 }
 
