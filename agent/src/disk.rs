@@ -41,7 +41,6 @@ struct Refusal {
     warned: Instant,
 }
 
-/// The result of the last write.
 #[derive(Debug, Default)]
 pub struct Disk {
     refusal: Option<Refusal>,

@@ -41,7 +41,7 @@ pub struct Expect(Regex);
 
 impl Expect {
     pub fn new(pattern: &str) -> Result<Self, RenderError> {
-        Regex::new(pattern).map(Self).map_err(wrong)
+        Regex::new(pattern).map(Self).map_err(invalid_probe)
     }
 
     /// Returns the values of the named groups, or `None` if the answer does not match.
@@ -106,7 +106,7 @@ impl Probe {
         let (question, expect) = if let Some(tcp) = &probe.tcp {
             let send = match (&tcp.send, &tcp.send_hex) {
                 (Some(text), _) => renderer.text("probe", text)?.into_bytes(),
-                (None, Some(digits)) => catalogue::decode_hex(digits).map_err(wrong)?,
+                (None, Some(digits)) => catalogue::decode_hex(digits).map_err(invalid_probe)?,
                 (None, None) => Vec::new(),
             };
             (Question::Tcp { port: tcp.port, send, hang_up: tcp.hang_up }, &tcp.expect)
@@ -293,7 +293,6 @@ impl Probes {
     }
 }
 
-/// The running probes of a role.
 pub struct Watches {
     pub readiness: Watch,
     /// This tells whether the process responds, if the role has a liveness check.

@@ -13,7 +13,6 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rustix::process;
 
-/// How a process ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum End {
     Exited(i32),
@@ -112,7 +111,7 @@ fn list_threads(pid: i32) -> impl Iterator<Item = (PathBuf, char)> {
 
 /// Whether a thread of these processes runs or waits for a processor.
 pub fn wants_processor(pids: Vec<i32>) -> bool {
-    pids.into_iter().flat_map(threads).any(|(_, state)| state == 'R')
+    pids.into_iter().flat_map(list_threads).any(|(_, state)| state == 'R')
 }
 
 /// Lists the living processes in the control group of a systemd unit. It needs no privilege, and no

@@ -66,7 +66,7 @@ fn fixed_quorums(state: &ClusterState) -> impl Iterator<Item = &RoleName> {
     roles(state, RoleSpec::has_fixed_quorum)
 }
 
-/// Records that the quorum has served, so from now on an empty disk must not create it again.
+/// Records that the quorum has served, after which an empty disk must not create it again.
 fn record_first_service(state: &ClusterState, role: &RoleName) -> Option<Command> {
     let ensemble = state.founded_ensemble(role)?;
     let served = state.slots_of(role).any(|(_, slot)| slot.initialized);

@@ -5,7 +5,7 @@ use vp_cluster::status::{StatusEvent, summarize};
 
 fn parse(event: &Value) -> StatusEvent {
     let stored = json!({"revision": 7, "unix_ms": 1, "subject": "s", "code": "c", "event": event});
-    serde_json::from_str(&stored.to_string()).unwrap()
+    serde_json::from_str(&stored.to_string()).expect("valid JSON")
 }
 
 #[test]

@@ -411,7 +411,7 @@ impl OperatorsApi {
             cordoned: node.cordoned,
             session: node.session.0,
             silent_ms: view.silent_ms,
-            seen: view.seen,
+            seen: view.has_session,
             measures: view.measures,
             slots: state.held_by(id).map(|(slot, _)| slot_ref(slot)).collect(),
             agent_version: node.agent_version.clone(),

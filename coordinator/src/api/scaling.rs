@@ -221,7 +221,7 @@ fn wire_group(report: GroupReport) -> v1::GroupStatus {
             phase: phase.into(),
             halt,
             replaced: report.replaced,
-            owner: report.size,
+            of: report.size,
         }
     });
     v1::GroupStatus {

@@ -75,7 +75,6 @@ pub fn cluster_id(cluster: &str, incarnation: &str) -> String {
     format!("{cluster}#{incarnation}")
 }
 
-/// The result of one step.
 enum Progress {
     /// The identity and its log are on the disk.
     Ready(Box<MemberIdentity>),

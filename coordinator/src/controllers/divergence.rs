@@ -99,9 +99,9 @@ pub async fn run(leader: Arc<Leader>, trust: Arc<Trust>, own: StateHash) -> u64 
     }
 }
 
-/// Records in the log that a member `has_diverged` at `index`, or agrees there. Only the leader does so,
-/// and only for changes. An index before the one at which it diverged proves nothing about its
-/// current state.
+/// Records in the log that a member `has_diverged` at `index`, or agrees there. Only the leader
+/// does so, and only for changes. An index before the one at which it diverged proves nothing about
+/// its current state.
 async fn record(leader: &Leader, id: u64, has_diverged: bool, index: u64) {
     let member = MemberId(id);
     let state = leader.state();

@@ -299,7 +299,10 @@ impl Ec2Controller {
                         self.region.detach_volume(&volume.id.0, &attached_to.0, false).await,
                     ) {
                         Ok(()) => {
-                            info!(slot = %id, volume = %volume.id, node = %attached_to, "detaching volume")
+                            info!(
+                                slot = %id, volume = %volume.id, node = %attached_to,
+                                "detaching volume"
+                            )
                         }
                         Err(error) => {
                             warn!(
@@ -338,8 +341,8 @@ impl Ec2Controller {
     }
 
     /// Whether a quorum confirms that this coordinator leads, and the volume's slot has left the
-    /// node `attached_to`. This is checked immediately before a volume is detached, because a leader that
-    /// was paused has an old state, and could detach the volume of a running process.
+    /// node `attached_to`. This is checked immediately before a volume is detached, because a
+    /// leader that was paused has an old state, and could detach the volume of a running process.
     async fn is_volume_unused(
         &self,
         slot: &SlotId,
@@ -370,7 +373,7 @@ impl Ec2Controller {
             )
         };
         let sessions = &self.leader.sessions;
-        !sessions.view(node).seen || sessions.report(node, slot).is_some_and(runs)
+        !sessions.view(node).has_session || sessions.report(node, slot).is_some_and(runs)
     }
 
     async fn create_volume(&self, state: &ClusterState, id: &SlotId, zone: &Zone) {

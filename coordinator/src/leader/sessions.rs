@@ -63,7 +63,7 @@ impl Entry {
 #[derive(Clone, Debug, Default)]
 pub struct NodeView {
     pub silent_ms: u64,
-    pub observed: bool,
+    pub has_session: bool,
     pub measures: Option<v1::NodeMeasures>,
 }
 
@@ -387,7 +387,7 @@ impl SessionTable {
         let Some(entry) = inner.entries.get(node) else { return NodeView::default() };
         NodeView {
             silent_ms: now.saturating_sub(entry.last_heartbeat_ms),
-            observed: true,
+            has_session: true,
             measures: entry.measures,
         }
     }

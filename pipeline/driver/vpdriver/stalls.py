@@ -39,7 +39,7 @@ QUEUED = Stall("queued", "The workers are busy with other jobs.", visible_after_
 # that makes no progress at all is repeated much sooner.
 SLOW = Stall("slow", "A task takes unusually long.", visible_after_s=1800, alarm_after_s=1800)
 
-# These two become alarms after the longest time that a Lambda function can run.
+# These two become alarms after the longest time that a Lambda can run.
 UNPLANNED = Stall(
     "unplanned", "The upload has not been probed yet.", visible_after_s=60, alarm_after_s=900
 )

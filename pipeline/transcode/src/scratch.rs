@@ -101,7 +101,7 @@ impl Scratch {
     }
 }
 
-/// Lambda on AWS allows no sandbox, so the template sets `VP_SANDBOX=off` for the function `probe`.
+/// Lambda on AWS allows no sandbox, so the template sets `VP_SANDBOX=off` for `probe`.
 fn is_sandbox_on() -> bool {
     std::env::var_os("VP_SANDBOX").is_none_or(|value| value != "off")
 }

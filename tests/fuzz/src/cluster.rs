@@ -159,7 +159,7 @@ fn log_frame(bytes: &[u8]) -> bool {
                 sequence = found.wrapping_add(1);
             }
             Content::End => return at > 0,
-            Content::Torn | Found::Damaged(_) => return false,
+            Content::Torn | Content::Damaged(_) => return false,
         }
     }
 }

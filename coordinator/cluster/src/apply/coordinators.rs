@@ -1,7 +1,7 @@
 //! Changes of the record of the coordinators.
 //!
-//! Raft's own membership entries decide who votes, and [`record_membership`] copies that into the state.
-//! `coordinators::membership` decides which entry comes next.
+//! Raft's own membership entries decide who votes, and [`record_membership`] copies that into the
+//! state. `coordinators::membership` decides which entry comes next.
 //!
 //! ```text
 //! Join (new id) ─> learner ─┬─ caught up ─> voter; the same change removes the terminated voter

@@ -73,9 +73,9 @@ pub fn mark_fenced(
     if was_live { record_node_failure(state, node, events) } else { Ok(()) }
 }
 
-/// Like [`mark_fenced`], but confirmed by an admin, because EC2 lists a terminated instance only for
-/// an hour. Only a lost node can be confirmed. While the brake is on, no further node becomes lost
-/// before an operator confirms it as down ([`release_brake`]).
+/// Like [`mark_fenced`], but confirmed by an admin, because EC2 lists a terminated instance only
+/// for an hour. Only a lost node can be confirmed. While the brake is on, no further node becomes
+/// lost before an operator confirms it as down ([`release_brake`]).
 pub fn confirm_terminated(
     state: &mut ClusterState,
     node: &NodeId,

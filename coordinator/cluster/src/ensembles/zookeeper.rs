@@ -370,7 +370,8 @@ pub(crate) fn find_waiting_voter<'a>(
     Some(voter)
 }
 
-/// Returns how the holder of a slot starts it ([`choose_join_mode`]), and the member list that it starts with.
+/// Returns how the holder of a slot starts it ([`choose_join_mode`]), and the member list that it
+/// starts with.
 pub fn start_list(
     state: &ClusterState,
     obs: &Observations,

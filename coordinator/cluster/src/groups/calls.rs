@@ -10,7 +10,7 @@ use thiserror::Error;
 
 use super::managed::{ManagedGroup, count, list_managed};
 use crate::model::{
-    ClusterState, Group, InstanceLifecycle, Leave, Lifecycle, Node, NodeId, Observations,
+    ClusterState, Group, InstanceLifecycle, Leave, Node, NodeId, Observations,
     ObservedAutoScalingGroup, Zone, joined,
 };
 

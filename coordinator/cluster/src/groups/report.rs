@@ -12,8 +12,8 @@ use crate::model::{
     Observations, Phase, Resize,
 };
 
-/// A slot that was never healthy gets this time before an alarm, because its instance or the roles that it needs may
-/// still be starting.
+/// A slot that was never healthy gets this time before an alarm, because its instance or the roles
+/// that it needs may still be starting.
 pub const FIRST_START_ALARM_DELAY_MS: u64 = 300_000;
 
 /// The state of a group, as `vpctl groups` and the metrics show it. All counts are nodes.

@@ -69,7 +69,7 @@ pub enum CoordinatorChange {
     /// A verified instance with an empty disk gets a member id.
     Join { slot: u32, instance: NodeId, max_apply_version: u32 },
     /// A majority has another state than this member at the same index.
-    StateDiverged { member: MemberId, coordinator: Revision },
+    StateDiverged { member: MemberId, at: Revision },
     /// The member has the state of the majority again.
     StateConsistent { member: MemberId },
 }

@@ -9,7 +9,6 @@ use super::{ids::Revision, rejection::Rejection};
 /// How many answers the state keeps; the oldest are dropped.
 pub const MAX_ANSWERS: usize = 1024;
 
-/// The outcome of a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answer {
     /// The revision at which it was applied for the first time.

@@ -107,7 +107,6 @@ pub struct Hangs {
     pub last_ms: u64,
 }
 
-/// A move that an operator requested.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
     pub from: NodeId,

@@ -140,7 +140,6 @@ impl<'a> Capacity<'a> {
         self.nodes.get(node).is_some_and(|capacity| capacity.crashed_ms.contains_key(role))
     }
 
-    /// Whether this node can take the slot.
     pub fn fits(&self, request: &PlacementRequest<'_>, node: &NodeId) -> bool {
         let Some(capacity) = self.nodes.get(node) else { return false };
         let used_mib = capacity.used_mib.saturating_add(u64::from(request.spec.memory_mib));

@@ -161,7 +161,7 @@ impl Shared {
     /// behind, and only its messages can bring this one up to date. Answers are sent to the address
     /// from which it connects, because members bind outgoing connections to their own address. Its
     /// certificate has proved that it is a coordinator of this cluster.
-    fn is_member(&self, from: u64, source: Option<IpAddr>) -> bool {
+    fn is_member(&self, from: u64, ip: Option<IpAddr>) -> bool {
         let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
         if peers.by_id.contains_key(&from) {
             return true;
@@ -170,9 +170,9 @@ impl Shared {
         let is_new = (1..=MAX_MEMBER_ID_LEAD).contains(&lead) && peers.by_id.len() < MAX_PEERS;
         let rank = peers.by_id.keys().filter(|other| **other < self.id).count() as u32;
         drop(peers);
-        let (true, Some(source)) = (is_new && from != self.id, source) else { return false };
-        tracing::info!(peer = from, address = %source, "unknown member accepted: this one was behind");
-        let Some(peer) = self.link(from, SocketAddr::new(source, self.own.port()), rank) else {
+        let (true, Some(ip)) = (is_new && from != self.id, ip) else { return false };
+        tracing::info!(peer = from, address = %ip, "unknown member accepted: this one was behind");
+        let Some(peer) = self.link(from, SocketAddr::new(ip, self.own.port()), rank) else {
             return false;
         };
         let mut peers = self.peers.write().unwrap_or_else(PoisonError::into_inner);
@@ -232,16 +232,16 @@ pub fn decode(bytes: &[u8]) -> Option<Message> {
         .then_some(message)
 }
 
-/// Whether a peer may be in term `peer_term` if this member is in term `own`. A term that is too far
-/// ahead is refused, because it would take days of elections, and accepting it would use up terms.
-/// A member without a term has just joined, and the terms of a restored cluster start high.
+/// Whether a peer may be in term `peer_term` if this member is in term `own`. A term that is too
+/// far ahead is refused, because it would take days of elections, and accepting it would use up
+/// terms. A member without a term has just joined, and the terms of a restored cluster start high.
 fn is_plausible_term(own: u64, peer_term: u64) -> bool {
     peer_term <= if own == 0 { MAX_INITIAL_TERM } else { own.saturating_add(MAX_TERM_LEAD) }
 }
 
 impl PeersApi {
     /// Checks ids rather than addresses, because a successor reuses its predecessor's address.
-    fn check(&self, envelope: &Envelope, source: Option<IpAddr>) -> Result<Message, Status> {
+    fn check(&self, envelope: &Envelope, ip: Option<IpAddr>) -> Result<Message, Status> {
         let Shared { cluster, id, .. } = &*self.network;
         let denied = |reason: String| Err(Status::permission_denied(reason));
         if envelope.cluster != *cluster || envelope.to != *id {
@@ -253,7 +253,7 @@ impl PeersApi {
         if message.from != envelope.from || message.to != *id {
             return denied("sender or receiver do not match the envelope".to_owned());
         }
-        if envelope.from == *id || !self.network.is_member(envelope.from, source) {
+        if envelope.from == *id || !self.network.is_member(envelope.from, ip) {
             return denied(format!("{} is not a member", envelope.from));
         }
         if !is_plausible_term(self.raft.status().term, message.term) {
@@ -286,11 +286,11 @@ impl vp_proto::v1::peers_server::Peers for PeersApi {
             self.network.refused.fetch_add(1, Ordering::Relaxed);
             return Err(status);
         }
-        let source = request.extensions().get::<Caller>().map(|caller| caller.from);
+        let ip = request.extensions().get::<Caller>().map(|caller| caller.from);
         let mut envelopes = request.into_inner();
         let mut accepted = 0;
         while let Some(envelope) = envelopes.message().await? {
-            let message = self.check(&envelope, source).inspect_err(|status| {
+            let message = self.check(&envelope, ip).inspect_err(|status| {
                 self.network.refused.fetch_add(1, Ordering::Relaxed);
                 tracing::warn!(
                     from = envelope.from,

@@ -11,7 +11,6 @@ use super::{StorageError, file};
 const MAGIC: &[u8; 8] = b"VPSNAP01";
 const NAME: &str = "snapshot";
 
-/// A snapshot and its origin.
 #[derive(Debug, PartialEq)]
 pub struct Stored {
     pub snapshot: Snapshot,

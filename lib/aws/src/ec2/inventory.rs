@@ -6,8 +6,8 @@ use aws_sdk_ec2::types::{self, LocationType};
 use aws_smithy_types::base64;
 
 use super::{
-    CLUSTER_TAG, Compute, Instance, InstanceState, SLOT_TAG, SlotVolume, Volume, VolumeState,
-    filter, read_instance, read_volume,
+    CLUSTER_TAG, Compute, Instance, InstanceState, SLOT_TAG, SlotVolume, VolumeState, filter,
+    read_instance, read_volume,
 };
 use crate::error::{CloudError, translate};
 
