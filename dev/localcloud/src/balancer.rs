@@ -10,6 +10,7 @@
 //! coordinators. It does not change the host name of a request, because signed S3 URLs cover it.
 
 mod datagrams;
+mod probe;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -21,18 +22,18 @@ use axum::body::{Body, to_bytes};
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderName, StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
-use futures::future::{join_all, select_ok, try_join_all};
+use futures::future::{join_all, try_join_all};
 use serde::{Deserialize, Serialize};
-use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional};
+use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use self::probe::{CONNECT, find_server};
 use crate::deployed::{self, Deployed, Targets};
 use crate::instance_manager::launcher::Launcher;
 
 const CHECK: Duration = Duration::from_secs(1);
-const CONNECT: Duration = Duration::from_secs(1);
 /// How long a request is retried while no node accepts it.
 const RETRY: Duration = Duration::from_secs(4);
 /// Requests to the web app are small: videos go to S3.
@@ -144,24 +145,6 @@ async fn forward_connections(
             }
         });
     }
-}
-
-/// Tries all nodes at once, because a node that was just lost does not answer.
-async fn find_server(nodes: &[String], port: u16) -> Option<&str> {
-    if nodes.is_empty() {
-        return None; // `select_ok` would panic.
-    }
-    let asked = nodes.iter().map(|node| Box::pin(serves(node, port)));
-    Some(tokio::time::timeout(CONNECT, select_ok(asked)).await.ok()?.ok()?.0)
-}
-
-/// Returns the node if a program there serves the port. The kernel accepts connections while the
-/// program still starts, so this waits until the program closes the connection.
-async fn serves(node: &str, port: u16) -> std::io::Result<&str> {
-    let mut connection = TcpStream::connect((node, port)).await?;
-    connection.shutdown().await?;
-    connection.read_to_end(&mut Vec::new()).await?;
-    Ok(node)
 }
 
 /// Updates the lists of running nodes and of nodes whose web app is ready.

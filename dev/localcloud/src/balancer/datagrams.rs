@@ -8,6 +8,8 @@ use std::time::Duration;
 use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, watch};
 
+use super::probe::find_server;
+
 /// A flow ends after this time without a datagram, as on AWS.
 const IDLE: Duration = Duration::from_secs(120);
 /// Datagrams of one client. Further ones are dropped.
@@ -33,7 +35,7 @@ pub async fn forward(
             let mut nodes = nodes.clone();
             tokio::spawn(async move {
                 let candidates = nodes.borrow().clone();
-                let Some(node) = super::find_server(&candidates, tcp_port).await else { return };
+                let Some(node) = find_server(&candidates, tcp_port).await else { return };
 
                 tokio::select! {
                     _ = relay(&socket, client, (node, udp_port), datagrams) => {}

@@ -11,9 +11,11 @@ use tokio::io::AsyncWriteExt;
 use vp_common::ports::{ADDRESS_PROOF_PORT, COORDINATOR_PORT, ENROLMENT_PORT};
 use vp_common::user_data::SpecFile;
 
+use super::error::RegionError;
+use super::options::{UpOptions, has_privileges};
 use super::roles;
+use super::services::{CONTROL_API_PORT, LAMBDA_PORT, LOAD_BALANCER_PORT, S3_PORT};
 use super::spec::check_type;
-use super::{RegionError, UpOptions};
 use crate::instance_manager::{disk::Disk, imds, processes};
 use crate::process;
 
@@ -21,11 +23,6 @@ const FIRST_NETWORK: u8 = 20;
 const LAST_NETWORK: u8 = 254;
 const MIN_DISK_MIB: u64 = 3 * 1024;
 const MIN_MEMORY_MIB: u64 = 4 * 1024;
-/// Ports of the region's services on its own address.
-pub(super) const CONTROL_API_PORT: u16 = 5000;
-pub(super) const S3_PORT: u16 = 7070;
-pub(super) const LAMBDA_PORT: u16 = 9001;
-pub(super) const LOAD_BALANCER_PORT: u16 = 8080;
 /// The binary that validates a spec.
 const COORDINATOR: &str = "vp-coordinator";
 /// Begin of its errors about the lease.
@@ -96,11 +93,6 @@ pub(super) fn machine(options: &UpOptions) -> Result<(), RegionError> {
     let memory_mib = if has_instances { None } else { available_memory_mib() };
     missing.extend(too_little(options, free_disk_mib(&options.state), memory_mib));
     if missing.is_empty() { Ok(()) } else { Err(RegionError::Unready(missing)) }
-}
-
-/// Whether this process may boot machines. Root in an unprivileged container may not.
-pub(super) fn has_privileges() -> bool {
-    nix::unistd::geteuid().is_root() && processes::has_namespaces()
 }
 
 /// Additional requirements if instances are machines.

@@ -17,7 +17,10 @@ use vp_deploy::{Deployment, StackSettings, Trust};
 use vp_jobs::location::{BatchAccess, Location};
 use vp_pki::Rank;
 
-use super::{Record, RegionError, UpOptions, spec};
+use super::error::RegionError;
+use super::options::UpOptions;
+use super::record::Record;
+use super::spec;
 
 pub(super) const SPARK_DIRECTORY: &str = "trust/spark";
 pub(super) const KCAT_CONFIG: &str = "trust/kcat.conf";

@@ -4,17 +4,19 @@
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context;
 
-use super::record::MARK;
+use super::error::RegionError;
+use super::lock;
+use super::progress::{Report, Step};
+use super::record::{MARK, Record};
 use super::services::{CONTROL_API, INSTANCE_MANAGER, LAMBDA, LOAD_BALANCER, RESOLVER, S3};
-use super::{Progress, Record, RecordedProcess, RegionError, Report, lock};
 use crate::instance_manager::disk::Disk;
 use crate::instance_manager::{cgroup, config::Config, devices, processes};
 use crate::lambda::process::RUNTIME_API;
-use crate::process;
+use crate::process::{self, RecordedProcess};
 
 /// How long a service may take to stop.
 const GRACE: Duration = Duration::from_secs(3);
@@ -228,23 +230,6 @@ async fn end(state: &Path, record: Option<&Record>, name: &str) -> std::io::Resu
         ended |= process::end(&one, GRACE).await?;
     }
     Ok(ended)
-}
-
-/// A step whose progress is reported.
-pub(super) struct Step {
-    name: &'static str,
-    began: Instant,
-}
-
-impl Step {
-    pub(super) fn begin(progress: Report<'_>, name: &'static str) -> Self {
-        progress(Progress::Started { step: name });
-        Self { name, began: Instant::now() }
-    }
-
-    pub(super) fn done(self, progress: Report<'_>, changed: bool) {
-        progress(Progress::Done { step: self.name, took: self.began.elapsed(), changed });
-    }
 }
 
 #[cfg(test)]

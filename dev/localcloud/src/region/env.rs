@@ -11,7 +11,9 @@ use vp_common::ports::{
 use vp_pki::Rank;
 use vp_store::status::BrokerList;
 
-use super::{Record, Region, deploy};
+use super::deploy;
+use super::handle::Region;
+use super::record::Record;
 use crate::balancer::Forward;
 use crate::instance_manager::launcher::Launcher;
 

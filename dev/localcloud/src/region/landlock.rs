@@ -5,7 +5,8 @@
 
 use vp_sandbox::{Confinement, has_landlock};
 
-use super::{RegionError, UpOptions};
+use super::error::RegionError;
+use super::options::UpOptions;
 
 /// Fails if the kernel has no Landlock, and the user has not accepted that.
 pub fn check_confinement() -> Result<Confinement, RegionError> {

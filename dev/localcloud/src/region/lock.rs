@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 
-use super::{Progress, RegionError, Report};
+use super::error::RegionError;
+use super::progress::{Progress, Report};
 
 /// Delay between two attempts.
 const AGAIN: Duration = Duration::from_millis(100);

@@ -1,9 +1,16 @@
 //! Options of a local region and their defaults.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::Record;
-use super::checks::has_privileges;
+use vp_common::ports::COORDINATOR_PORT;
+use vp_deploy::{StackSettings, ZONES};
+use vp_jobs::keys;
+
+use super::record::Record;
+use super::services::{CONTROL_API_PORT, LAMBDA_PORT, S3_PORT};
+use crate::instance_manager::processes;
+use crate::network::Network;
 
 /// Options of `up`. [`UpOptions::new`] gives the default region.
 #[derive(Debug, Clone)]
@@ -146,4 +153,51 @@ fn regions_directory() -> PathBuf {
 
 fn variable(name: &str) -> Option<PathBuf> {
     std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
+}
+
+/// Whether this process may boot machines. Root in an unprivileged container may not.
+pub(super) fn has_privileges() -> bool {
+    nix::unistd::geteuid().is_root() && processes::has_namespaces()
+}
+
+pub(super) fn new_record(options: &UpOptions, network: u8) -> Record {
+    let addresses = Network { number: network, machines: options.machines.is_some() };
+    let own = addresses.services();
+    let coordinator = |zone| StackSettings::coordinator_address(addresses.prefix(), zone);
+    let random = || uuid::Uuid::new_v4().simple().to_string();
+    Record {
+        name: options.name.clone(),
+        first_user: this_user(),
+        web_password: random(),
+        network,
+        machines: addresses.machines,
+        is_strict: options.is_strict,
+        aws_region: options.aws_region.clone().unwrap_or_else(|| "us-east-1".to_owned()),
+        lease_ms: options.lease_ms,
+        nodes: None,
+        workers: None,
+        instance_type: None,
+        spec_yaml: None,
+        listen: None,
+        endpoint_url: format!("http://{own}:{CONTROL_API_PORT}"),
+        s3_endpoint_url: format!("http://{own}:{S3_PORT}"),
+        lambda_endpoint_url: format!("http://{own}:{LAMBDA_PORT}"),
+        access_key_id: format!("AKIA{}", random()[..16].to_uppercase()),
+        secret_access_key: format!("{}{}", random(), &random()[..8]),
+        coordinators: (1..=ZONES)
+            .map(|zone| format!("{}:{COORDINATOR_PORT}", coordinator(zone)))
+            .collect(),
+        redis_password: None,
+        kafka_password: None,
+        zookeeper_password: None,
+        services: BTreeMap::new(),
+    }
+}
+
+/// The current user; `shared` if the name cannot be an owner's.
+fn this_user() -> String {
+    let user = nix::unistd::User::from_uid(nix::unistd::getuid()).ok().flatten();
+    user.map(|user| user.name)
+        .filter(|name| keys::is_owner(name))
+        .unwrap_or_else(|| keys::SHARED.to_owned())
 }

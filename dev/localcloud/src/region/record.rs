@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 use vp_aws::Endpoints;
 use vp_deploy::Names;
 
-use super::checks::S3_PORT;
-use super::services::CONTROL_API;
-use super::{Network, RegionError};
+use super::error::RegionError;
+use super::services::{CONTROL_API, S3_PORT};
+use crate::network::Network;
 use crate::process::{self, RecordedProcess};
 
 /// Marker file of a state directory: created first, removed last.

@@ -11,9 +11,14 @@ use vp_aws::Session;
 use vp_deploy::{Deployment, Names};
 use vp_store::Damaged;
 
-use super::down::{Step, end_processes};
+use super::checks;
+use super::down::end_processes;
+use super::error::RegionError;
+use super::handle::Region;
+use super::options::{UpOptions, new_record};
+use super::progress::{Report, Step};
+use super::record::Record;
 use super::services::{self, S3};
-use super::{Record, Region, RegionError, Report, UpOptions, checks, up};
 
 /// These belong to the old cluster. Without `images`, machines boot the latest build.
 const DISCARDED_DIRECTORIES: [&str; 4] = ["instances", "volumes", "images", "tmp"];
@@ -44,7 +49,7 @@ pub(super) async fn prepare(
         aws_region: old.aws_region,
         access_key_id: old.access_key_id,
         secret_access_key: old.secret_access_key,
-        ..up::new_record(options, network)
+        ..new_record(options, network)
     })
 }
 

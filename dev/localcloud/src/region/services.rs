@@ -9,8 +9,7 @@ use anyhow::{Context, bail};
 use nix::libc;
 use tokio::process::Command;
 
-use super::RecordedProcess;
-use crate::process;
+use crate::process::{self, RecordedProcess};
 
 /// The services in the order in which they start.
 pub(super) const SERVICES: [&str; 6] =
@@ -21,6 +20,12 @@ pub(super) const S3: &str = "s3";
 pub(super) const RESOLVER: &str = "resolver";
 pub(super) const INSTANCE_MANAGER: &str = "instance-manager";
 pub(super) const LOAD_BALANCER: &str = "load-balancer";
+
+/// Ports of the region's services on its own address.
+pub(super) const CONTROL_API_PORT: u16 = 5000;
+pub(super) const S3_PORT: u16 = 7070;
+pub(super) const LAMBDA_PORT: u16 = 9001;
+pub(super) const LOAD_BALANCER_PORT: u16 = 8080;
 
 const READY: Duration = Duration::from_secs(90);
 const POLL: Duration = Duration::from_millis(30);

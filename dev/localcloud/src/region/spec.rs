@@ -4,8 +4,9 @@ use vp_common::instance_type::{self, FAMILIES};
 use vp_common::role::Group;
 use vp_common::user_data::{GroupFile, SpecFile};
 
+use super::error::RegionError;
+use super::options::UpOptions;
 use super::roles::MEDIAMTX;
-use super::{RegionError, UpOptions};
 
 const MAX_NODES: u32 = 200;
 

@@ -4,7 +4,8 @@
 use serde::Serialize;
 use vp_aws::ec2::GROUP_TAG;
 
-use super::{Region, services};
+use super::handle::Region;
+use super::services;
 use crate::instance_manager::{disk::Disk, launcher::Launcher};
 use crate::process;
 

@@ -9,17 +9,19 @@ use std::time::Duration;
 use anyhow::Context;
 use tokio::process::Command;
 use vp_aws::Session;
-use vp_common::ports::COORDINATOR_PORT;
-use vp_deploy::{Deployment, StackSettings, ZONES};
-use vp_jobs::keys;
+use vp_deploy::Deployment;
 
-use super::checks::{self, CONTROL_API_PORT, LAMBDA_PORT, LOAD_BALANCER_PORT, S3_PORT};
-use super::down::{Step, orphans};
-use super::record::MARK;
+use super::down::orphans;
+use super::error::RegionError;
+use super::handle::Region;
+use super::options::{UpOptions, new_record};
+use super::progress::{Report, Step};
+use super::record::{MARK, Record};
 use super::services::{
-    self, CONTROL_API, INSTANCE_MANAGER, LAMBDA, LOAD_BALANCER, RESOLVER, Ready, S3, Service,
+    self, CONTROL_API, CONTROL_API_PORT, INSTANCE_MANAGER, LAMBDA, LAMBDA_PORT, LOAD_BALANCER,
+    LOAD_BALANCER_PORT, RESOLVER, Ready, S3, S3_PORT, Service,
 };
-use super::{Network, Record, Region, RegionError, Report, UpOptions, deploy, env, lock, restart};
+use super::{checks, deploy, env, lock, restart};
 use crate::instance_manager::config::Config as InstanceManagerConfig;
 use crate::instance_manager::launcher::DEFAULT_IMAGE;
 use crate::instance_manager::machines;
@@ -40,7 +42,19 @@ const END: Duration = Duration::from_secs(3);
 /// How long to wait for a concurrent `up`: its steps take seconds, on a busy machine a minute.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-pub(super) async fn up(options: &UpOptions, progress: Report<'_>) -> Result<Region, RegionError> {
+impl Region {
+    /// Starts a region, or repairs it: steps that are already done change nothing. A region whose
+    /// control API has ended gets a new cluster, and then needs [`Self::resume_jobs`].
+    ///
+    /// # Errors
+    /// `Unready`, `Invalid` and `Spec` before anything is started; otherwise the failed step.
+    /// Running it again continues from there.
+    pub async fn up(options: &UpOptions, progress: Report<'_>) -> Result<Self, RegionError> {
+        start(options, progress).await
+    }
+}
+
+async fn start(options: &UpOptions, progress: Report<'_>) -> Result<Region, RegionError> {
     let step = Step::begin(progress, "checks");
     checks::options(options)?;
     let spec = super::spec::spec(options)?;
@@ -203,48 +217,6 @@ fn still_fits(record: &Record, options: &UpOptions) -> Result<(), RegionError> {
         }
         _ => Ok(()),
     }
-}
-
-pub(super) fn new_record(options: &UpOptions, network: u8) -> Record {
-    let addresses = Network { number: network, machines: options.machines.is_some() };
-    let own = addresses.services();
-    let coordinator = |zone| StackSettings::coordinator_address(addresses.prefix(), zone);
-    let random = || uuid::Uuid::new_v4().simple().to_string();
-    Record {
-        name: options.name.clone(),
-        first_user: this_user(),
-        web_password: random(),
-        network,
-        machines: addresses.machines,
-        is_strict: options.is_strict,
-        aws_region: options.aws_region.clone().unwrap_or_else(|| "us-east-1".to_owned()),
-        lease_ms: options.lease_ms,
-        nodes: None,
-        workers: None,
-        instance_type: None,
-        spec_yaml: None,
-        listen: None,
-        endpoint_url: format!("http://{own}:{CONTROL_API_PORT}"),
-        s3_endpoint_url: format!("http://{own}:{S3_PORT}"),
-        lambda_endpoint_url: format!("http://{own}:{LAMBDA_PORT}"),
-        access_key_id: format!("AKIA{}", random()[..16].to_uppercase()),
-        secret_access_key: format!("{}{}", random(), &random()[..8]),
-        coordinators: (1..=ZONES)
-            .map(|zone| format!("{}:{COORDINATOR_PORT}", coordinator(zone)))
-            .collect(),
-        redis_password: None,
-        kafka_password: None,
-        zookeeper_password: None,
-        services: BTreeMap::new(),
-    }
-}
-
-/// The current user; `shared` if the name cannot be an owner's.
-fn this_user() -> String {
-    let user = nix::unistd::User::from_uid(nix::unistd::getuid()).ok().flatten();
-    user.map(|user| user.name)
-        .filter(|name| keys::is_owner(name))
-        .unwrap_or_else(|| keys::SHARED.to_owned())
 }
 
 fn directories(state: &Path) -> std::io::Result<()> {
