@@ -6,7 +6,7 @@ use serde::Serialize;
 use vp_common::user_data::GroupFile;
 use vp_jobs::location::Location;
 
-use crate::StackSettings;
+use crate::settings::StackSettings;
 
 /// These cannot change while a cluster runs, because the coordinators' addresses and the safety of
 /// leases depend on them.

@@ -13,8 +13,10 @@ use vp_cluster::GroupSpec;
 use vp_common::user_data::{Count, GroupFile, SpecFile};
 use vp_jobs::location::BatchAccess;
 
+use crate::batch_access;
+use crate::names::Names;
+use crate::settings::{GROUPS, Launches, default_roles};
 use crate::template::MAX_OPERATOR_NETWORKS;
-use crate::{GROUPS, Launches, Names, batch_access, default_roles};
 
 /// A replacement in the zone of a volume can take minutes on AWS.
 const VOLUME_WAIT_MS: u64 = 600_000;

@@ -4,7 +4,8 @@
 //! by tens of percent. S3, Lambda, traffic and CPU credits depend on the use, and [`Usage`] leaves
 //! them out.
 
-use crate::{Config, ZONES};
+use crate::config::Config;
+use crate::names::ZONES;
 
 const HOURS_PER_MONTH: f64 = 730.0;
 const ADDRESS_PER_HOUR: f64 = 0.005;

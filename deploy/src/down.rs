@@ -10,7 +10,9 @@ use vp_jobs::{event, keys};
 use vp_store::jobs::{self, restart};
 use vp_store::{Damaged, Store};
 
-use crate::{DeployError, Deployment, Progress};
+use crate::deployment::Deployment;
+use crate::error::DeployError;
+use crate::progress::Progress;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A volume may still be attached shortly after the termination of its instance.
@@ -178,7 +180,7 @@ impl Deployment {
         Ok(())
     }
 
-    fn records(&self) -> Store {
+    pub fn records(&self) -> Store {
         let Buckets { uploads, results, cluster } = self.names.buckets();
         Store { objects: self.store.clone(), uploads, results, cluster: Some(cluster) }
     }

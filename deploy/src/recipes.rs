@@ -7,7 +7,8 @@ use vp_jobs::catalog::{Catalog, CatalogEntry};
 use vp_jobs::keys;
 use vp_jobs::recipe::{Function, RecipeError, RecipeSource};
 
-use crate::{DeployError, Deployment};
+use crate::deployment::Deployment;
+use crate::error::DeployError;
 
 /// The recipes of one cluster.
 #[derive(Debug, Clone, Copy)]

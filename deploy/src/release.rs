@@ -12,7 +12,9 @@ use vp_aws::snapshots::BLOCK_BYTES;
 use vp_cluster::apply::version;
 use vp_jobs::recipe::{self, RecipeSource};
 
-use crate::{DeployError, Deployment, Progress};
+use crate::deployment::Deployment;
+use crate::error::DeployError;
+use crate::progress::Progress;
 
 /// A release has its apply version in this file. The cluster bucket has the version in force under
 /// the same name, so that it is known without a leader and after `down`.
@@ -112,10 +114,7 @@ impl Deployment {
     /// # Errors
     /// The cluster's bucket cannot be written.
     pub async fn record_apply_version(&self, apply_version: u32) -> Result<(), DeployError> {
-        let bucket = self.names.buckets().cluster;
-        let number = apply_version.to_string();
-        self.store.put(&bucket, APPLY_VERSION, number.into(), "application/json").await?;
-        Ok(())
+        self.publish(APPLY_VERSION, &apply_version).await
     }
 
     /// Returns the id of the release's machine image, or `None` if it is not uploaded yet.

@@ -9,8 +9,11 @@ use vp_common::role::Group;
 use vp_common::user_data::{self, AutoScalingGroup, Coordinator, GroupFile, SpecFile, UserData};
 use vp_jobs::location::BatchAccess;
 
+use crate::batch_access;
+use crate::error::DeployError;
+use crate::names::{Names, ZONES};
 use crate::template::MAX_OPERATOR_NETWORKS;
-use crate::{DeployError, Names, Trust, ZONES, batch_access};
+use crate::trust::Trust;
 
 /// The groups of instances, in the order in which a new version reaches them.
 pub const GROUPS: [&str; 3] = ["coordinators", "core", "workers"];

@@ -8,14 +8,13 @@ use vp_aws::Session;
 use vp_aws::ec2::Launch;
 use vp_aws::stacks::{Stack, StackEvent, Stacks};
 
+use crate::error::DeployError;
+use crate::progress::Progress;
 use crate::settings::{Launches, parse_launches, to_launch_parameters};
-use crate::{DeployError, template};
+use crate::template;
 
 /// A local operation takes seconds, one on AWS minutes, so the interval grows with the time waited.
 const POLL_INTERVAL: std::ops::Range<Duration> = Duration::from_millis(100)..Duration::from_secs(5);
-
-/// A callback that repeatedly receives one line about the current step.
-pub type Progress<'a> = &'a mut (dyn FnMut(&str) + Send);
 
 /// A client for the CloudFormation stack of one cluster.
 #[derive(Debug, Clone)]

@@ -6,8 +6,8 @@
 use minijinja::{Environment, UndefinedBehavior, context};
 use vp_store::backup::BACKUP_DAYS;
 
-use crate::DeployError;
 use crate::batch_access::MAX_BATCH_PREFIXES;
+use crate::error::DeployError;
 
 const SOURCE: &str = include_str!("../cluster.yaml.j2");
 /// The template of a new stack, which has only the bucket for the real template.

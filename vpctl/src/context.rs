@@ -4,18 +4,21 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use vp_aws::Session;
 use vp_aws::ec2::Compute;
 use vp_aws::s3::ObjectStore;
-use vp_aws::{Endpoints, Session};
 use vp_common::ports::COORDINATOR_PORT;
 use vp_common::user_data::Buckets;
+use vp_deploy::DeployError;
+use vp_deploy::cluster::load_certificate;
 use vp_pki::Credentials;
 use vp_store::Store;
 use vp_store::web::WebStore;
 
-use crate::arguments::ContextArguments;
+use crate::arguments::{ContextArguments, read_variable};
 use crate::dev;
 use crate::failure::Failure;
+use crate::region::{LocalRegion, NoRegion};
 
 /// The options and the local region, if there is one. If something is missing, only commands that
 /// need it fail.
@@ -23,59 +26,6 @@ use crate::failure::Failure;
 pub struct Context {
     flags: ContextArguments,
     region: Result<LocalRegion, NoRegion>,
-}
-
-/// What commands need to know about a local region.
-#[derive(Debug)]
-pub struct LocalRegion {
-    /// The directory with the region's record, disks and logs.
-    pub state: PathBuf,
-    pub coordinators: Vec<String>,
-    /// The directory with the admin's certificate and key.
-    pub admin_certificate: PathBuf,
-    pub endpoints: Endpoints,
-    pub buckets: Buckets,
-    pub first_user: String,
-    pub kubernetes_address: Option<String>,
-    /// Whether instances boot the machine image. Otherwise they are groups of processes.
-    pub has_machines: bool,
-}
-
-/// An instance of a local region.
-pub struct LocalInstance {
-    pub id: String,
-    pub is_running: bool,
-}
-
-/// Why no local region can be used.
-#[derive(Debug)]
-pub enum NoRegion {
-    Absent(String),
-    Unreadable(String),
-    /// The kernel has no Landlock, and the user has not accepted that.
-    Refused(String),
-    /// The region with this name exists, but does not run.
-    Stopped(String),
-    /// These regions exist, and nothing says which one is meant.
-    Ambiguous(Vec<String>),
-}
-
-impl From<&NoRegion> for Failure {
-    fn from(error: &NoRegion) -> Self {
-        match error {
-            NoRegion::Absent(reason) => Self::NoCluster { reason: reason.clone() },
-            NoRegion::Unreadable(reason) => Self::malformed("the region's record", reason),
-            NoRegion::Refused(reason) => Self::Refused(reason.clone()),
-            NoRegion::Stopped(name) => Self::with_advice(
-                format!("the region {name} is stopped"),
-                "`vpctl dev up` brings it back with its videos",
-            ),
-            NoRegion::Ambiguous(names) => Self::with_advice(
-                format!("there are several local regions: {}", names.join(", ")),
-                "choose one with --region-name NAME",
-            ),
-        }
-    }
 }
 
 impl Context {
@@ -147,7 +97,7 @@ impl Context {
 
     /// Reads the operator's certificate as it is, without renewing it.
     pub fn certificate(&self) -> Result<Credentials, Failure> {
-        load_certificate(&self.certificate_directory()?)
+        Ok(load_certificate(&self.certificate_directory()?)?)
     }
 
     /// Returns the given directory, or else that of the local region's admin.
@@ -161,7 +111,7 @@ impl Context {
             return Ok(directory.into());
         }
 
-        let no_certificate = |_| Failure::NoCertificate {
+        let no_certificate = |_| DeployError::NoCertificate {
             reason: "none is given, and no local region runs".to_owned(),
         };
         let region = self.region.as_ref().map_err(no_certificate)?;
@@ -256,16 +206,6 @@ impl Context {
         }
         Ok(select(&self.region()?.buckets).to_owned())
     }
-}
-
-pub fn load_certificate(directory: &std::path::Path) -> Result<Credentials, Failure> {
-    Credentials::load(directory)
-        .map_err(|error| Failure::NoCertificate { reason: vp_common::with_causes(&error) })
-}
-
-/// Reads an environment variable. An empty one counts as missing.
-pub fn read_variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 /// Parses `host`, `host:port`, `ip`, `ip:port` or `[v6]:port`. Adds the coordinators' port if there

@@ -35,14 +35,6 @@ pub enum Failure {
     /// The cluster's address is not known.
     #[error("no cluster is known: {reason}")]
     NoCluster { reason: String },
-    #[error("no operator certificate: {reason}")]
-    NoCertificate { reason: String },
-    /// Coordinator and certificate belong to different clusters, or the certificate has expired.
-    #[error("{reason}")]
-    Untrusted { reason: String },
-    /// No coordinator responded.
-    #[error("no coordinator answers ({tried})")]
-    Unreachable { tried: String },
     /// The leader, the sandbox or the user at a prompt, has refused the command.
     #[error("{0}")]
     Refused(String),
@@ -60,7 +52,7 @@ pub enum Failure {
     #[error("{problem}")]
     Region { problem: String, advice: Option<&'static str>, exit_code: u8 },
     #[error(transparent)]
-    Deploy(#[from] DeployError),
+    Deploy(DeployError),
     #[error("{path}")]
     File { path: String, source: std::io::Error },
     /// A file or record has unexpected content.
@@ -74,6 +66,17 @@ impl From<vp_store::Error> for Failure {
             vp_store::Error::Invalid(reason) => Self::Usage(reason),
             vp_store::Error::Refused { problem, advice } => Self::WithAdvice { problem, advice },
             vp_store::Error::S3(error) => Self::Store(error),
+        }
+    }
+}
+
+impl From<DeployError> for Failure {
+    fn from(error: DeployError) -> Self {
+        match error {
+            DeployError::Setting(reason) => Self::Setting(reason),
+            DeployError::Refused(reason) => Self::Refused(reason),
+            DeployError::WithAdvice { problem, advice } => Self::WithAdvice { problem, advice },
+            other => Self::Deploy(other),
         }
     }
 }
@@ -113,12 +116,14 @@ impl Failure {
                 "start one with `vpctl dev up`, select another one with --region-name NAME, \
                  or give its coordinators with --coordinators HOST:PORT,… or $VP_COORDINATORS"
             }
-            Self::NoCertificate { .. } => {
+            Self::Deploy(DeployError::NoCertificate { .. }) => {
                 "give its directory with --certificate DIR or $VP_CERTIFICATE \
                  (it contains certificate.pem and key.pem)"
             }
-            Self::Untrusted { .. } => "use the cluster's own certificate with --certificate DIR",
-            Self::Unreachable { .. } => {
+            Self::Deploy(DeployError::Untrusted { .. }) => {
+                "use the cluster's own certificate with --certificate DIR"
+            }
+            Self::Deploy(DeployError::Unreachable { .. }) => {
                 "for a local region: `vpctl dev status`, then `vpctl dev up` repairs it; \
                  otherwise check --coordinators"
             }
@@ -163,7 +168,10 @@ mod tests {
     #[test]
     fn only_wrong_usage_ends_with_64() {
         assert_eq!(Failure::Usage("x".to_owned()).exit_code(), 64);
-        assert_eq!(Failure::Unreachable { tried: "a".to_owned() }.exit_code(), 1);
+        assert_eq!(
+            Failure::from(DeployError::Unreachable { tried: "a".to_owned() }).exit_code(),
+            1
+        );
         assert_eq!(Failure::NoCluster { reason: "x".to_owned() }.exit_code(), 1);
     }
 

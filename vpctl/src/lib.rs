@@ -8,28 +8,23 @@
 #![cfg_attr(not(feature = "dev"), allow(dead_code, reason = "some code serves only local regions"))]
 
 mod arguments;
-mod cluster;
 mod commands;
 mod context;
 #[cfg_attr(not(feature = "dev"), path = "dev/disabled.rs")]
 mod dev;
 mod failure;
-mod renewal;
+mod region;
 mod terminal;
 mod view;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory, FromArgMatches};
+use clap::FromArgMatches;
 
 use crate::arguments::Arguments;
+pub use crate::arguments::command;
 use crate::failure::EXIT_USAGE;
 use crate::terminal::Screen;
-
-/// Returns the definition of the command line, with all help texts.
-pub fn command() -> clap::Command {
-    arguments::group_commands(Arguments::command())
-}
 
 /// Runs the command that the arguments of this process name.
 #[tokio::main]

@@ -299,6 +299,18 @@ fn set_template(bar: &ProgressBar, template: &str) {
     }
 }
 
+/// Fails unless the user types `word`.
+pub async fn confirm(screen: &Screen, question: &str, word: &str) -> Result<(), Failure> {
+    screen.note(&format!("{question} Type {word} to continue."));
+    // Unlike a blocking task of Tokio, a plain thread does not keep the process alive after Ctrl-C.
+    let (sender, reply) = tokio::sync::oneshot::channel();
+    std::thread::spawn(move || sender.send(std::io::stdin().lines().next().and_then(Result::ok)));
+    match reply.await.ok().flatten() {
+        Some(reply) if reply.trim() == word => Ok(()),
+        _ => Err(Failure::Refused(format!("the answer was not {word}; nothing has changed"))),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

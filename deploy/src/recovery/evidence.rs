@@ -2,16 +2,26 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use vp_aws::ec2::InstanceState;
 use vp_store::status::{ClusterStatus, StatusEvent};
 
-use super::Restore;
-use crate::{DeployError, SnapshotFile};
+use crate::error::DeployError;
+use crate::snapshot::SnapshotFile;
 
 /// A leader saves each change within seconds. If one stayed unsaved for this long, the saving had
 /// failed, and the snapshot may name volumes and members that were replaced since.
 const MAX_UNSAVED_MS: u64 = 60_000;
+
+/// A restore of the coordinators, with its reason.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub struct Restore {
+    /// The voters' instances that no longer run according to EC2.
+    pub lost: Vec<String>,
+    /// The revision of the snapshot.
+    pub revision: u64,
+    pub saved_unix_ms: u64,
+}
 
 pub struct Evidence {
     pub record: Record,

@@ -3,13 +3,17 @@
 
 mod evidence;
 
+pub use self::evidence::Restore;
+
 use std::time::{Duration, Instant};
 
 use serde::{Serialize, de::DeserializeOwned};
 use vp_common::keys::{LATEST_SNAPSHOT, RECORD, STATUS};
 
 use self::evidence::{Evidence, Record};
-use crate::{DeployError, Deployment, SnapshotFile};
+use crate::deployment::Deployment;
+use crate::error::DeployError;
+use crate::snapshot::SnapshotFile;
 
 /// A leader writes its status at least every 10 s.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(15);
@@ -23,16 +27,6 @@ pub struct Recovery {
     pub terminate: Vec<String>,
     /// This is set if the coordinators' quorum cannot return.
     pub restore: Option<Restore>,
-}
-
-/// A restore of the coordinators, with its reason.
-#[derive(Debug, PartialEq, Eq, Serialize)]
-pub struct Restore {
-    /// The voters' instances that no longer run according to EC2.
-    pub lost: Vec<String>,
-    /// The revision of the snapshot.
-    pub revision: u64,
-    pub saved_unix_ms: u64,
 }
 
 impl Recovery {

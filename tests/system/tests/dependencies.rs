@@ -24,7 +24,7 @@ const ALLOWED: &str = "
     vp-live: vp-aws vp-common vp-jobs vp-kafka vp-media vp-sandbox vp-transcode vp-worker
     vp-trace: vp-aws vp-cluster vp-common vp-jobs
     vp-publish: vp-aws vp-common vp-jobs vp-trace
-    vp-deploy: vp-aws vp-cluster vp-common vp-jobs vp-pki
+    vp-deploy: vp-aws vp-cluster vp-common vp-jobs vp-pki vp-proto
     vp-localcloud: vp-aws vp-common vp-deploy vp-jobs vp-pki vp-sandbox
     vp-docs: vp-deploy vp-jobs vp-media vp-transcode vpctl
     vpctl: vp-aws vp-cluster vp-common vp-deploy vp-jobs vp-localcloud vp-log-shipper vp-media \

@@ -109,12 +109,6 @@ pub enum RotationStep {
     Retire,
 }
 
-impl fmt::Display for RotationStep {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.to_possible_value().unwrap_or_default().get_name())
-    }
-}
-
 #[derive(Debug, Args)]
 pub struct VerifyArguments {
     /// Do not ask for confirmation

@@ -18,7 +18,7 @@ mod users;
 
 use std::path::PathBuf;
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, CommandFactory, Parser, Subcommand, ValueEnum};
 
 pub use self::backup::{BackupCommand, RestoreArguments};
 pub use self::batch::{BatchCommand, BatchStartArguments, DEFAULT_FAILURES};
@@ -33,13 +33,11 @@ pub use self::cluster::{
 pub use self::dev::DevCommand;
 pub use self::functions::{FunctionsArguments, FunctionsCommand};
 pub use self::groups::{GROUPS, NODE_GROUPS, ResizeArguments, ScaleArguments};
-pub use self::help::group_commands;
 pub use self::jobs::{JobsCommand, SubmitArguments};
 pub use self::logs::{AuditArguments, BundleArguments, LogsArguments};
 pub use self::recipes::{RecipesArguments, RecipesCommand};
 pub use self::streams::{StreamsArguments, StreamsCommand};
 pub use self::users::UserCommand;
-pub use vp_transcode::cli::EditArguments;
 
 const HELP_FOOTER: &str = "\
 vpctl takes the first cluster that it finds:
@@ -295,6 +293,16 @@ pub enum Command {
         #[arg(value_enum)]
         shell: clap_complete::Shell,
     },
+}
+
+/// Reads an environment variable. An empty one counts as missing.
+pub fn read_variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// Returns the definition of the command line, with all help texts.
+pub fn command() -> clap::Command {
+    help::group_commands(Arguments::command())
 }
 
 #[cfg(test)]

@@ -3,11 +3,11 @@
 use reqwest::Url;
 use serde_json::json;
 use vp_aws::secrets::Secrets;
+use vp_deploy::cluster::{Client, Cluster};
 use vp_proto::v1::TestAlarmRequest;
 
 use super::mutations::print_accepted;
 use crate::arguments::AlarmsCommand;
-use crate::cluster::{Client, Cluster};
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::terminal::Screen;

@@ -12,11 +12,10 @@ use vp_aws::s3::ObjectStore;
 use vp_store::backup::{self, Action, Change, accounts, format_time, require_versions, videos};
 use vp_store::web::WebStore;
 
-use super::cloud::confirm;
 use crate::arguments::{BackupCommand, RestoreArguments};
 use crate::context::Context;
 use crate::failure::{EXIT_DEGRADED, Exit, Failure};
-use crate::terminal::Screen;
+use crate::terminal::{Screen, confirm};
 use crate::view;
 
 const ACCOUNTS_WARNING: &str = "All sessions, API tokens, share links and stream keys end.\n\

@@ -1,10 +1,10 @@
 //! `brake` shows or releases the brake, which stops replacing nodes if too many fall silent.
 
+use vp_deploy::cluster::{Client, Cluster, new_request_id};
 use vp_proto::v1::{ReleaseBrakeRequest, ShowBrakeRequest};
 
 use super::mutations::{find_operator_name, print_accepted};
 use crate::arguments::BrakeCommand;
-use crate::cluster::{Client, Cluster, new_request_id};
 use crate::failure::Exit;
 use crate::terminal::{Screen, Style};
 use crate::view::{self, model::Brake};

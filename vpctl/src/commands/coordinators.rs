@@ -1,11 +1,11 @@
 //! `coordinators` lists, adds and removes coordinators. The leader makes the changes, see
 //! `vp_cluster::coordinators::membership`.
 
+use vp_deploy::cluster::{Client, Cluster, new_request_id};
 use vp_proto::v1::{ChangeCoordinatorsRequest, NewCoordinator};
 
 use super::mutations::print_accepted;
 use crate::arguments::CoordinatorsCommand;
-use crate::cluster::{Client, Cluster, new_request_id};
 use crate::failure::{Exit, Failure};
 use crate::terminal::Screen;
 use crate::view::{self, model};

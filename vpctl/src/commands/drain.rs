@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use vp_deploy::cluster::groups::Gate;
+use vp_deploy::cluster::{Client, Cluster, new_request_id};
 use vp_proto::v1::{DrainRequest, PlanReport};
 
 use super::mutations::{find_node, print_accepted};
 use crate::arguments::DrainArguments;
-use crate::cluster::{Client, Cluster, new_request_id};
 use crate::failure::{EXIT_DEGRADED, Exit};
 use crate::terminal::{Screen, start_spinner};
-use crate::view::model::Gate;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long to wait for a new instance if no other one can take the slots.

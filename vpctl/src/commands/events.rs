@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use vp_common::clock::moment;
+use vp_deploy::cluster::Cluster;
 
 use crate::arguments::Format;
-use crate::cluster::Cluster;
 use crate::failure::{Exit, Failure};
 use crate::terminal::{Screen, Style, until_ctrl_c};
 use crate::view::model::Event;

@@ -2,17 +2,17 @@
 
 use serde_json::json;
 use vp_common::clock::moment;
+use vp_deploy::cluster::groups::Gate;
+use vp_deploy::cluster::{Client, Cluster};
 use vp_proto::v1::{ExplainGroupRequest, ExplainRequest, SlotRef};
 
 use super::events;
 use crate::arguments::GROUPS;
-use crate::cluster::{Client, Cluster};
 use crate::failure::{Exit, Failure};
 use crate::terminal::{Screen, Style};
-use crate::view::groups::{self, GroupExplanation};
-use crate::view::model::{Event, Explanation, Gate, LastExit, Plan, Pod};
+use crate::view::model::{Event, Explanation, GroupExplanation, LastExit, Plan, Pod};
 use crate::view::table::Table;
-use crate::view::{self, render_lines, status};
+use crate::view::{self, groups, render_lines, status};
 
 /// Prints the plan and the gates.
 pub async fn show_plan(cluster: &Cluster, screen: &Screen) -> Exit {

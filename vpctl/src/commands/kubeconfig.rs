@@ -6,10 +6,10 @@ use std::path::Path;
 use vp_aws::ec2::{Compute, Instance};
 use vp_common::kubernetes::{self, API_SERVER};
 use vp_common::ports::KUBE_APISERVER_PORT;
+use vp_deploy::cluster::Cluster;
 use vp_pki::credentials::{CERTIFICATE, KEY};
 use vp_proto::v1::{ClusterStatus, Phase};
 
-use crate::cluster::Cluster;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::terminal::Screen;

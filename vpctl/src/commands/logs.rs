@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use vp_deploy::cluster::{Client, Cluster};
 use vp_proto::v1::{LogPart, LogsRequest};
 
 use super::explain::parse_slot;
-use crate::cluster::{Client, Cluster};
 use crate::failure::{Exit, Failure};
 use crate::terminal::{Screen, until_ctrl_c};
 use crate::view;
@@ -23,7 +23,7 @@ pub async fn run(
     let slot = parse_slot(slot)?;
     let read = async |after| {
         let request = LogsRequest { slot: Some(slot.clone()), after };
-        cluster.call_leader("logs", Client::logs, request).await
+        cluster.call_leader("logs", Client::logs, request).await.map_err(Failure::from)
     };
 
     let part = read(None).await?;

@@ -8,45 +8,49 @@ mod batch;
 mod brake;
 mod bundle;
 mod captions;
-pub mod cloud;
+mod cloud;
 mod coordinators;
+#[cfg(feature = "dev")]
+mod dev;
 mod drain;
 mod drill;
 mod events;
 mod explain;
 mod functions;
 mod jobs;
-pub mod kubeconfig;
+mod kubeconfig;
 mod log_archive;
 mod logs;
 mod mutations;
 mod recipes;
 mod resize;
 mod snapshot;
-pub mod startup;
 mod status;
 mod streams;
-pub mod user;
+mod user;
 mod volumes;
 mod web_settings;
 
 use clap::{ArgMatches, CommandFactory};
+use vp_common::with_causes;
+use vp_deploy::DeployError;
+use vp_deploy::cluster::{Cluster, Renewal};
 
 use self::audit::record::{self, Recorder};
 use crate::arguments::{Arguments, Command, ContextArguments, LogsArguments};
-use crate::cluster::Cluster;
 use crate::context::Context;
-use crate::dev;
 use crate::failure::{Exit, Failure};
-use crate::renewal::{AwsAccess, Renewal};
 use crate::terminal::Screen;
+use crate::view::steps;
 
 /// Runs a command and returns its exit code.
 pub async fn run(arguments: Arguments, matches: &ArgMatches, screen: &Screen) -> Exit {
     let context = Context::find(&arguments.context);
     dispatch_and_record(arguments, matches, &context, screen).await.map_err(|failure| match failure
     {
-        Failure::Untrusted { reason } => Failure::with_advice(reason, context.certificate_advice()),
+        Failure::Deploy(DeployError::Untrusted { reason }) => {
+            Failure::with_advice(reason, context.certificate_advice())
+        }
         other => other,
     })
 }
@@ -63,8 +67,13 @@ fn connect(
     if flags.certificate.is_some() {
         return Ok(cluster);
     }
-    let access = AwsAccess::Context(flags.clone());
-    Ok(cluster.with_renewal(Renewal::new(context.certificate_directory()?, access, screen)))
+
+    let flags = flags.clone();
+    let find_session = async move || {
+        Context::find(&flags).session().await.map_err(|failure| with_causes(&failure))
+    };
+    let directory = context.certificate_directory()?;
+    Ok(cluster.with_renewal(Renewal::new(directory, find_session, steps::report_to(screen))))
 }
 
 /// Adds the command to the audit log, if it belongs there.
@@ -150,6 +159,9 @@ async fn dispatch(arguments: Arguments, context: &Context, screen: &Screen) -> E
         Command::Kubeconfig => kubeconfig::run(context, &cluster()?, screen).await,
         Command::Drill(options) => drill::run(context, &cluster()?, screen, options).await,
         Command::Cloud(arguments) => cloud::run(screen, arguments).await,
+        #[cfg(not(feature = "dev"))]
+        Command::Dev { .. } => crate::dev::refuse(),
+        #[cfg(feature = "dev")]
         Command::Dev { command } => dev::run(&flags, screen, command).await,
         Command::Completion { shell } => {
             let mut text = Vec::new();

@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use serde_json::json;
+use vp_deploy::cluster::{Client, Cluster, new_request_id};
 use vp_proto::v1::{
     Accepted, ApplyRequest, ClusterStatus, ConfirmTerminatedRequest, CordonRequest, MoveRequest,
     ResetSlotRequest, ScaleGroupRequest, ScaleRequest,
@@ -11,7 +12,6 @@ use vp_proto::v1::{
 
 use super::explain::{add_pod_advice, parse_slot};
 use crate::arguments::{MoveArguments, NODE_GROUPS, ScaleArguments};
-use crate::cluster::{Client, Cluster, new_request_id};
 use crate::failure::{Exit, Failure};
 use crate::terminal::Screen;
 use crate::view;
@@ -75,7 +75,8 @@ pub async fn scale(cluster: &Cluster, screen: &Screen, options: ScaleArguments) 
         return Err(Failure::Usage(text));
     };
     let request = ScaleRequest { role: name.clone(), wanted, request_id: new_request_id() };
-    let accepted = cluster.call_leader("scale", Client::scale, request).await;
+    let accepted =
+        cluster.call_leader("scale", Client::scale, request).await.map_err(Failure::from);
     let result = accepted.and_then(|accepted| print_accepted(screen, "scale", &name, accepted));
     add_pod_advice(cluster, &name, result).await
 }
@@ -85,7 +86,12 @@ pub async fn apply(cluster: &Cluster, screen: &Screen, file: &Path) -> Exit {
     let yaml = std::fs::read_to_string(file).map_err(Failure::file(file))?;
     let request = ApplyRequest { yaml, request_id: new_request_id() };
     let accepted = cluster.call_leader("apply", Client::apply, request).await;
-    print_accepted(screen, "apply", "spec", accepted.map_err(|failure| failure.in_file(file))?)
+    print_accepted(
+        screen,
+        "apply",
+        "spec",
+        accepted.map_err(|error| Failure::from(error).in_file(file))?,
+    )
 }
 
 /// Confirms that a lost instance is terminated. It needs the full id, because a prefix could

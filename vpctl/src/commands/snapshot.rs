@@ -6,11 +6,11 @@ use std::path::Path;
 use serde_json::{Value, json};
 use vp_common::clock::moment;
 use vp_common::snapshot;
-use vp_deploy::SnapshotFile;
+use vp_deploy::cluster::{Client, Cluster};
+use vp_deploy::{DeployError, SnapshotFile};
 use vp_proto::v1::{ClusterStatus, CoordinatorStatus, SaveSnapshotRequest, SavedSnapshot};
 
 use crate::arguments::SnapshotCommand;
-use crate::cluster::{Client, Cluster};
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::terminal::Screen;
@@ -118,8 +118,8 @@ async fn restore(
     }
     match cluster.status().await {
         Ok(status) => check_restore_is_safe(&status, &saved.state)?,
-        Err(Failure::Unreachable { .. }) if all_gone => {}
-        Err(Failure::Unreachable { tried }) => {
+        Err(DeployError::Unreachable { .. }) if all_gone => {}
+        Err(DeployError::Unreachable { tried }) => {
             return Err(Failure::with_advice(
                 format!("no coordinator answers ({tried}), so it is not known whether one leads"),
                 "run this where they can be reached; \
@@ -127,7 +127,7 @@ async fn restore(
             ));
         }
         // A coordinator that refuses this caller may still lead.
-        Err(refusal) => return Err(refusal),
+        Err(refusal) => return Err(refusal.into()),
     }
 
     let revision = saved.header.index;

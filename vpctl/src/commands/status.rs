@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use vp_deploy::cluster::Cluster;
 use vp_proto::v1::ClusterStatus;
 
 use crate::arguments::Format;
-use crate::cluster::Cluster;
 use crate::failure::{EXIT_FAILED, Exit, Failure};
 use crate::terminal::{Screen, until_ctrl_c};
 use crate::view::{self, model};
@@ -17,7 +17,7 @@ pub async fn show(cluster: &Cluster, screen: &Screen) -> Exit {
     let raw = cluster.status().await?;
     let exit_code = model::to_exit_code(raw.health());
     let status = model::Status::from(raw);
-    view::show(screen, &status, &view::status::render(&status, screen))?;
+    view::show(screen, &status, &view::overview::render(&status, screen))?;
     Ok(exit_code)
 }
 
@@ -30,7 +30,7 @@ pub async fn watch(cluster: &Cluster, screen: &Screen) -> Exit {
     let refreshing = async {
         loop {
             ticks.tick().await;
-            let response = cluster.status().await;
+            let response = cluster.status().await.map_err(Failure::from);
             exit_code =
                 response.as_ref().map_or(EXIT_FAILED, |raw| model::to_exit_code(raw.health()));
             refresh(response, screen)?;
@@ -47,7 +47,7 @@ fn refresh(response: Result<ClusterStatus, Failure>, screen: &Screen) -> Result<
             screen.print_data(&view::to_json_line(&status)?)
         }
         Err(failure) if screen.format == Format::Json => screen.print_error(&failure),
-        Ok(status) => screen.redraw(&view::status::render(&status, screen)),
+        Ok(status) => screen.redraw(&view::overview::render(&status, screen)),
         Err(failure) => screen.redraw(&format!("{failure}\n")),
     }
     Ok(())
@@ -55,7 +55,7 @@ fn refresh(response: Result<ClusterStatus, Failure>, screen: &Screen) -> Result<
 
 pub async fn list_nodes(cluster: &Cluster, screen: &Screen) -> Exit {
     let status = model::Status::from(cluster.status().await?);
-    let table = view::status::render_nodes(&status.nodes, screen);
+    let table = view::overview::render_all_nodes(&status.nodes, screen);
     let text = if table.is_empty() { "no node has joined yet\n" } else { &table };
     view::show(screen, &status.nodes, text)
 }

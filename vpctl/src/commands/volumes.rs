@@ -4,13 +4,12 @@ use std::time::{Duration, Instant};
 
 use serde::Serialize;
 use vp_common::clock::moment;
+use vp_deploy::cluster::{Client, Cluster};
 use vp_proto::v1::{self, DeleteVolumeRequest, ListVolumesRequest};
 
-use super::cloud::confirm;
 use crate::arguments::VolumesCommand;
-use crate::cluster::{Client, Cluster};
 use crate::failure::{Exit, Failure};
-use crate::terminal::Screen;
+use crate::terminal::{Screen, confirm};
 use crate::view::{self, table::Table};
 
 const DETACH_TIMEOUT: Duration = Duration::from_secs(120);

@@ -1,18 +1,13 @@
 //! Replaces `mod.rs` in release builds, which have no emulator and so never find a local region.
 
-use crate::arguments::{ContextArguments, DevCommand};
-use crate::context::{LocalInstance, LocalRegion, NoRegion};
-use crate::failure::{Exit, Failure};
-use crate::terminal::Screen;
+use crate::arguments::ContextArguments;
+use crate::failure::Failure;
+use crate::region::{LocalInstance, LocalRegion, NoRegion};
 
 const REASON: &str = "a release build of vpctl has no local regions";
 
-fn refuse<T>() -> Result<T, Failure> {
+pub fn refuse<T>() -> Result<T, Failure> {
     Err(Failure::with_advice(REASON, "run `make build` in a clone of vp, and use its bin/vpctl"))
-}
-
-pub async fn run(_: &ContextArguments, _: &Screen, _: DevCommand) -> Exit {
-    refuse()
 }
 
 pub fn find_region(_: &ContextArguments) -> Result<LocalRegion, NoRegion> {

@@ -1,18 +1,15 @@
-//! Local regions. Only this directory uses the emulator, `vp-localcloud`. Without the feature
-//! `dev`, `disabled.rs` takes its place.
+//! Local regions. Only this directory and `commands/dev/` use the emulator, `vp-localcloud`.
+//! Without the feature `dev`, `disabled.rs` takes its place.
 
-mod commands;
-mod logs;
-mod selection;
+pub mod selection;
 
 use vp_localcloud::process::{self, Held};
 use vp_localcloud::region::{Region, RegionError, check_confinement};
 use vp_pki::Rank;
 
-pub use self::commands::run;
 use crate::arguments::ContextArguments;
-use crate::context::{LocalInstance, LocalRegion, NoRegion};
 use crate::failure::{EXIT_FAILED, EXIT_USAGE, Failure};
+use crate::region::{LocalInstance, LocalRegion, NoRegion};
 
 /// Reads the record of the region that the flags or the environment select.
 pub fn find_region(flags: &ContextArguments) -> Result<LocalRegion, NoRegion> {

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use vp_localcloud::region::{list_regions, state_of};
 
-use crate::arguments::ContextArguments;
-use crate::context::{NoRegion, read_variable};
+use crate::arguments::{ContextArguments, read_variable};
+use crate::region::NoRegion;
 
 pub const DEFAULT_REGION: &str = "dev";
 /// Each of these names a cluster, which need not be a local one.

@@ -3,8 +3,9 @@
 pub mod groups;
 mod layout;
 pub mod model;
-mod overview;
+pub mod overview;
 pub mod status;
+pub mod steps;
 pub mod table;
 pub mod units;
 

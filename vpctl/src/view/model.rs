@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::{Map, Value};
-use vp_cluster::{EventKind, GateReason};
+use vp_cluster::EventKind;
+use vp_deploy::cluster::groups::{Gate, Group, format_fields};
 use vp_proto::v1::{self, Health};
 
-use super::groups::Group;
 use crate::failure::{EXIT_DEGRADED, EXIT_NO_TOLERANCE, EXIT_QUORUM_LOST};
 
 /// The output of `vpctl status`.
@@ -155,17 +155,6 @@ pub struct Event {
     pub detail: String,
 }
 
-#[derive(Debug, Clone, Serialize)]
-pub struct Gate {
-    pub subject: String,
-    /// A stable code, for example `volume_not_attached`. Scripts should match this and `fields`.
-    pub reason: String,
-    pub fields: Map<String, Value>,
-    /// A description for people, which may change with every version.
-    pub blocked_by: String,
-    pub unblocked_when: String,
-}
-
 /// The output of `vpctl plan`.
 #[derive(Debug, Clone, Serialize)]
 pub struct Plan {
@@ -197,7 +186,7 @@ fn non_empty(text: String) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }
 
-pub(super) fn convert_all<T>(raw: Vec<impl Into<T>>) -> Vec<T> {
+fn convert_all<T>(raw: Vec<impl Into<T>>) -> Vec<T> {
     raw.into_iter().map(Into::into).collect()
 }
 
@@ -380,29 +369,6 @@ pub fn parse_event_kind(event: &v1::Event) -> Option<EventKind> {
     serde_json::from_value(event.to_json()).ok()
 }
 
-/// Formats the fields of an unknown event or gate as `name=value`.
-fn format_fields(fields: &Map<String, Value>) -> String {
-    let fields = fields.iter().map(|(name, value)| match value {
-        Value::String(text) => format!("{name}={text}"),
-        value => format!("{name}={value}"),
-    });
-    fields.collect::<Vec<_>>().join(" ")
-}
-
-impl From<v1::Gate> for Gate {
-    fn from(raw: v1::Gate) -> Self {
-        let fields = raw.json_fields();
-        // A newer coordinator may send a reason that this binary does not know.
-        let known: Option<GateReason> = serde_json::from_value(raw.to_json()).ok();
-        let blocked_by = known.as_ref().map_or_else(
-            || format!("{} {}", raw.reason, format_fields(&fields)),
-            ToString::to_string,
-        );
-        let unblocked_when = known.map_or_else(String::new, |reason| reason.unblocked_when());
-        Self { subject: raw.subject, reason: raw.reason, fields, blocked_by, unblocked_when }
-    }
-}
-
 /// The output of `vpctl brake show -o json`.
 #[derive(Debug, Serialize)]
 pub struct Brake {
@@ -449,6 +415,21 @@ impl From<v1::Explanation> for Explanation {
                 LastExit { unix_ms, instance, end, log }
             }),
         }
+    }
+}
+
+/// The output of `vpctl explain GROUP`.
+#[derive(Debug, Clone, Serialize)]
+pub struct GroupExplanation {
+    pub group: Group,
+    pub sentences: Vec<String>,
+    pub history: Vec<Event>,
+}
+
+impl From<v1::GroupExplanation> for GroupExplanation {
+    fn from(raw: v1::GroupExplanation) -> Self {
+        let group = raw.group.unwrap_or_default().into();
+        Self { group, sentences: raw.sentences, history: convert_all(raw.history) }
     }
 }
 

@@ -11,6 +11,7 @@ use super::model::{Node, Service, Slot, Status};
 use super::status::{self, Titles};
 use super::table::{Cell, Table};
 use super::units::format_duration;
+use crate::arguments::Format;
 use crate::terminal::{Screen, Style};
 
 /// Only the first reasons are shown, because they are the causes and the tables repeat the others.
@@ -26,7 +27,12 @@ const ENTRY_LINES: usize = 3;
 /// A problem of a service names at most this many slots.
 const MAX_NAMES: usize = 3;
 
+/// Renders the status on one screen or, in the wide format, completely.
 pub fn render(status: &Status, screen: &Screen) -> String {
+    if screen.format == Format::Wide {
+        return status::render_wide(status, screen);
+    }
+
     // Shorter entries are better than hidden ones.
     let mut layouts =
         (2..=ENTRY_LINES).rev().map(|entry_lines| lay_out(status, entry_lines, screen));
@@ -183,6 +189,10 @@ fn describe_node(node: &Node) -> String {
 /// Renders every node with its address, for `vpctl nodes`. Groups are headings, because there is no
 /// room for another column.
 pub fn render_all_nodes(nodes: &[Node], screen: &Screen) -> String {
+    if screen.format == Format::Wide {
+        return status::render_nodes(nodes, screen);
+    }
+
     let rows: Vec<Vec<&Node>> = nodes.iter().map(|node| vec![node]).collect();
     let mut rows = build_node_table(&rows, true).wrap(screen, usize::MAX).into_iter();
     let mut text = rows.next().unwrap_or_default();

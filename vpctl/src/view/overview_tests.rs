@@ -3,7 +3,6 @@
 use vp_proto::v1;
 
 use super::*;
-use crate::arguments::Format;
 
 const ON_EVERY_NODE: [&str; 5] = ["containerd", "flannel", "kube-proxy", "kubelet", "spark-worker"];
 /// The other roles of the default spec, and the nodes of their slots.
@@ -148,7 +147,7 @@ fn add_service(
 /// Renders `vpctl status`, and checks that it fits on the screen.
 #[track_caller]
 fn render_checked(raw: v1::ClusterStatus) -> String {
-    let text = status::render(&Status::from(raw), &Screen::plain());
+    let text = render(&Status::from(raw), &Screen::plain());
     println!("{text}");
     assert!(text.lines().count() < 40, "{text}");
     assert!(text.lines().all(|line| line.chars().count() <= 100), "{text}");
@@ -433,14 +432,14 @@ fn without_a_leader_only_the_coordinators_are_blamed() {
 fn the_list_of_nodes_shows_groups_and_who_leaves() {
     let status = Status::from(with_groups(region(2, &[])));
     let mut screen = Screen::plain();
-    let text = status::render_nodes(&status.nodes, &screen);
+    let text = render_all_nodes(&status.nodes, &screen);
     assert!(text.lines().all(|line| line.chars().count() <= 100), "{text}");
     let (core, workers) = text.split_once("\nworkers\n").unwrap();
     assert!(core.contains("\ncore\n") && core.contains(&instance(2)), "{text}");
     assert!(workers.contains(&instance(3)) && workers.contains("(scale-in)"), "{text}");
 
     screen.format = Format::Wide;
-    let wide = status::render_nodes(&status.nodes, &screen);
+    let wide = render_all_nodes(&status.nodes, &screen);
     let last = wide.lines().last().unwrap();
     assert!(last.starts_with("  workers") && last.contains("leaving (scale-in)"), "{wide}");
 }
@@ -463,7 +462,7 @@ fn the_wide_format_has_every_node_slot_and_pod() {
     let status = Status::from(region(60, &[1]));
     let mut wide = Screen::plain();
     wide.format = Format::Wide;
-    let text = status::render(&status, &wide);
+    let text = render(&status, &wide);
     let nodes = status.nodes.iter().map(|node| &node.instance);
     let slots = status.slots.iter().map(|slot| &slot.slot);
     let pods = status.pods.iter().map(|pod| &pod.name);
@@ -477,7 +476,7 @@ fn the_wide_format_has_every_node_slot_and_pod() {
 #[test]
 fn the_list_of_nodes_has_all_of_them_in_100_columns() {
     let status = Status::from(region(60, &[1]));
-    let text = status::render_nodes(&status.nodes, &Screen::plain());
+    let text = render_all_nodes(&status.nodes, &Screen::plain());
     println!("{text}");
     assert!(text.lines().all(|line| line.chars().count() <= 100), "{text}");
     assert!(status.nodes.iter().all(|node| text.contains(&node.address)), "{text}");

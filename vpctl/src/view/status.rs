@@ -4,16 +4,11 @@
 use super::model::{Coordinator, Node, Pod, Service, Slot, Status};
 use super::table::{Cell, Table};
 use super::units::{format_duration, format_size};
-use super::{groups, overview, render_lines};
-use crate::arguments::Format;
+use super::{groups, render_lines};
 use crate::terminal::{Screen, Style};
 
-/// Renders the status on one screen or, in the wide format, completely.
-pub fn render(status: &Status, screen: &Screen) -> String {
-    if screen.format != Format::Wide {
-        return overview::render(status, screen);
-    }
-
+/// Renders the complete status.
+pub(super) fn render_wide(status: &Status, screen: &Screen) -> String {
     let titles = Titles { screen };
     let list = |items: &[String], style| {
         render_lines("  ", items.iter().map(|item| screen.paint(style, item)))
@@ -154,11 +149,7 @@ pub(super) fn describe_coordinator(coordinator: &Coordinator) -> Cell {
 }
 
 /// Renders the nodes by group and zone.
-pub fn render_nodes(nodes: &[Node], screen: &Screen) -> String {
-    if screen.format != Format::Wide {
-        return overview::render_all_nodes(nodes, screen);
-    }
-
+pub(super) fn render_nodes(nodes: &[Node], screen: &Screen) -> String {
     let mut zone_above = None;
     let table = Table::indented(nodes)
         .column("GROUP", |node| &node.group)

@@ -16,7 +16,7 @@ use super::options::{UpOptions, has_privileges};
 use super::roles;
 use super::services::{CONTROL_API_PORT, LAMBDA_PORT, LOAD_BALANCER_PORT, S3_PORT};
 use super::spec::check_type;
-use crate::instance_manager::{disk::Disk, imds, processes};
+use crate::instance_manager::{disk::Disk, imds};
 use crate::process;
 
 const FIRST_NETWORK: u8 = 20;

@@ -50,132 +50,139 @@ impl Region {
     /// `Unready`, `Invalid` and `Spec` before anything is started; otherwise the failed step.
     /// Running it again continues from there.
     pub async fn up(options: &UpOptions, progress: Report<'_>) -> Result<Self, RegionError> {
-        start(options, progress).await
-    }
-}
-
-async fn start(options: &UpOptions, progress: Report<'_>) -> Result<Region, RegionError> {
-    let step = Step::begin(progress, "checks");
-    checks::options(options)?;
-    let spec = super::spec::spec(options)?;
-    super::landlock::check_options(options)?;
-    checks::machine(options)?;
-    checks::spec(options, &spec).await?;
-    let recipes = vp_jobs::recipe::read_directory(&options.sources.join("pipeline/recipes"))
-        .map_err(|error| RegionError::Invalid(error.to_string()))?;
-    let state = options.state.clone();
-    if !Record::is_ours(&state) {
-        return Err(RegionError::Foreign(state));
-    }
-    let Some(lock) = lock::take(&state, PATIENCE, progress).await? else {
-        return Err(RegionError::Invalid(format!(
-            "another vpctl is working on the region in {}: try again when it has finished",
-            state.display()
-        )));
-    };
-    let mut record = known(options).inspect_err(|_| {
-        if lock.fresh {
-            // Removes the new directory. This fails if it is no longer empty.
-            let _ = std::fs::remove_dir(&state);
+        let step = Step::begin(progress, "checks");
+        checks::options(options)?;
+        let spec = super::spec::spec(options)?;
+        super::landlock::check_options(options)?;
+        checks::machine(options)?;
+        checks::spec(options, &spec).await?;
+        let recipes = vp_jobs::recipe::read_directory(&options.sources.join("pipeline/recipes"))
+            .map_err(|error| RegionError::Invalid(error.to_string()))?;
+        let state = options.state.clone();
+        if !Record::is_ours(&state) {
+            return Err(RegionError::Foreign(state));
         }
-    })?;
-    step.done(progress, false);
-
-    if Record::path(&state).exists() && !record.has_control_api() {
-        record = restart::prepare(record, options, progress).await?;
-    }
-    options.remember_in(&mut record);
-
-    if record.machines {
-        let step = Step::begin(progress, "bridge");
-        let changed = record
-            .addresses()
-            .make_bridge(&record.name)
-            .await
-            .context("the bridge cannot be made")?;
-        step.done(progress, changed);
-    }
-
-    let step = Step::begin(progress, "state directory");
-    directories(&state).with_context(|| format!("making directories in {}", state.display()))?;
-    // Other regions keep no versions, because their S3 would never free the disk space.
-    if options.is_strict || options.is_empty {
-        let mut private = std::fs::DirBuilder::new();
-        private.recursive(true).mode(0o700);
-        private.create(state.join(S3_VERSIONS)).context("making the directory for versions")?;
-    }
-    record.save(&state)?;
-    write_json(&state.join("instance-manager.json"), &instance_manager_config(&record, options))?;
-    step.done(progress, lock.fresh);
-
-    // One of our own binaries, which reads its configuration from `STATE/NAME.json`.
-    let own = |name: &'static str, ready| {
-        let mut command = command(&options.binaries.join("vp-localcloud"), &state);
-        command.arg(name).arg(&state);
-        Service { name, command, ready }
-    };
-    let mut wanted = vec![control_api(&record, options)];
-    if options.lambda {
-        let config = lambda_config(&record, options);
-        write_json(&state.join("lambda.json"), &config)?;
-        let mut service = own(LAMBDA, Ready::Listens(config.address));
-        service.command.envs(env::for_aws(&record));
-        wanted.push(service);
-    }
-    wanted.push(s3(&record, options));
-    wanted.extend(resolver(&record, options).context("configuring the resolver")?);
-    wanted.push(own(INSTANCE_MANAGER, Ready::Holds(state.join("instance-manager.lock"))));
-    if options.coordinators {
-        let path = state.join("load-balancer.json");
-        let config = balancer_config(&record, options);
-        let unchanged = read_json(&path).is_ok_and(|old: balancer::Config| old == config);
-        // Restart it with the new configuration; browsers reconnect.
-        if !unchanged && let Some(process) = record.services.remove(LOAD_BALANCER) {
-            process::end(&process, END).await.context("ending the load balancer")?;
-        }
-        write_json(&path, &config)?;
-        wanted.push(own(LOAD_BALANCER, Ready::Listens(record.service_address(LOAD_BALANCER_PORT))));
-    }
-    for mut service in wanted {
-        let step = Step::begin(progress, service.name);
-        let lives = record.services.get(service.name).is_some_and(process::alive);
-        if !lives {
-            // An interrupted run may have started the service without recording it. It would still
-            // use the port.
-            for orphan in orphans(&state, service.name) {
-                process::kill(&orphan).await.context("ending a service that was not recorded")?;
+        let Some(lock) = lock::take(&state, PATIENCE, progress).await? else {
+            return Err(RegionError::Invalid(format!(
+                "another vpctl is working on the region in {}: try again when it has finished",
+                state.display()
+            )));
+        };
+        let mut record = known(options).inspect_err(|_| {
+            if lock.fresh {
+                // Removes the new directory. This fails if it is no longer empty.
+                let _ = std::fs::remove_dir(&state);
             }
-            let started = services::start(&state, &mut service).await?;
-            record.services.insert(service.name.to_owned(), started);
-            record.save(&state)?;
+        })?;
+        step.done(progress, false);
+
+        if Record::path(&state).exists() && !record.has_control_api() {
+            record = restart::prepare(record, options, progress).await?;
         }
-        step.done(progress, !lives);
-    }
+        options.remember_in(&mut record);
 
-    let step = Step::begin(progress, "image");
-    let image = state.join(DEFAULT_IMAGE);
-    let mut changed = image_files(&image, options)
-        .with_context(|| format!("making the image in {}", image.display()))?;
-    changed |= options.machines.is_some() && image_layer(&image, &record, options).await?;
-    step.done(progress, changed);
-    if options.is_empty {
-        return Ok(Region { record, state });
-    }
+        if record.machines {
+            let step = Step::begin(progress, "bridge");
+            let changed = record
+                .addresses()
+                .make_bridge(&record.name)
+                .await
+                .context("the bridge cannot be made")?;
+            step.done(progress, changed);
+        }
 
-    let deployment = Deployment::new(record.names(), &Session::load(record.endpoints()).await);
-    let step = Step::begin(progress, "buckets and keys");
-    let (trust, is_new) = deployment.prepare(&mut |_| ()).await?;
-    record.redis_password = Some(trust.redis_password());
-    record.kafka_password = Some(trust.sealing_key.derive_password("kafka_admin"));
-    record.zookeeper_password = Some(trust.sealing_key.derive_password("zookeeper_admin"));
-    record.save(&state)?;
-    deployment.ship_recipes(&recipes).await?;
-    step.done(progress, deploy::save_trust(&trust, &state)? || is_new);
-    let step = Step::begin(progress, "stack");
-    let settings = deploy::build_settings(&deployment, &record, options, spec).await?;
-    step.done(progress, deployment.apply(&settings, &trust, &mut |_| ()).await?);
-    deploy::prepare_batches(&deployment, &record).await.context("creating the batch buckets")?;
-    Ok(Region { record, state })
+        let step = Step::begin(progress, "state directory");
+        directories(&state)
+            .with_context(|| format!("making directories in {}", state.display()))?;
+        // Other regions keep no versions, because their S3 would never free the disk space.
+        if options.is_strict || options.is_empty {
+            let mut private = std::fs::DirBuilder::new();
+            private.recursive(true).mode(0o700);
+            private.create(state.join(S3_VERSIONS)).context("making the directory for versions")?;
+        }
+        record.save(&state)?;
+        write_json(
+            &state.join("instance-manager.json"),
+            &instance_manager_config(&record, options),
+        )?;
+        step.done(progress, lock.fresh);
+
+        // One of our own binaries, which reads its configuration from `STATE/NAME.json`.
+        let own = |name: &'static str, ready| {
+            let mut command = command(&options.binaries.join("vp-localcloud"), &state);
+            command.arg(name).arg(&state);
+            Service { name, command, ready }
+        };
+        let mut wanted = vec![control_api(&record, options)];
+        if options.lambda {
+            let config = lambda_config(&record, options);
+            write_json(&state.join("lambda.json"), &config)?;
+            let mut service = own(LAMBDA, Ready::Listens(config.address));
+            service.command.envs(env::for_aws(&record));
+            wanted.push(service);
+        }
+        wanted.push(s3(&record, options));
+        wanted.extend(resolver(&record, options).context("configuring the resolver")?);
+        wanted.push(own(INSTANCE_MANAGER, Ready::Holds(state.join("instance-manager.lock"))));
+        if options.coordinators {
+            let path = state.join("load-balancer.json");
+            let config = balancer_config(&record, options);
+            let unchanged = read_json(&path).is_ok_and(|old: balancer::Config| old == config);
+            // Restart it with the new configuration; browsers reconnect.
+            if !unchanged && let Some(process) = record.services.remove(LOAD_BALANCER) {
+                process::end(&process, END).await.context("ending the load balancer")?;
+            }
+            write_json(&path, &config)?;
+            wanted.push(own(
+                LOAD_BALANCER,
+                Ready::Listens(record.service_address(LOAD_BALANCER_PORT)),
+            ));
+        }
+        for mut service in wanted {
+            let step = Step::begin(progress, service.name);
+            let lives = record.services.get(service.name).is_some_and(process::alive);
+            if !lives {
+                // An interrupted run may have started the service without recording it. It would
+                // still use the port.
+                for orphan in orphans(&state, service.name) {
+                    process::kill(&orphan)
+                        .await
+                        .context("ending a service that was not recorded")?;
+                }
+                let started = services::start(&state, &mut service).await?;
+                record.services.insert(service.name.to_owned(), started);
+                record.save(&state)?;
+            }
+            step.done(progress, !lives);
+        }
+
+        let step = Step::begin(progress, "image");
+        let image = state.join(DEFAULT_IMAGE);
+        let mut changed = image_files(&image, options)
+            .with_context(|| format!("making the image in {}", image.display()))?;
+        changed |= options.machines.is_some() && image_layer(&image, &record, options).await?;
+        step.done(progress, changed);
+        if options.is_empty {
+            return Ok(Region { record, state });
+        }
+
+        let deployment = Deployment::new(record.names(), &Session::load(record.endpoints()).await);
+        let step = Step::begin(progress, "buckets and keys");
+        let (trust, is_new) = deployment.prepare(&mut |_| ()).await?;
+        record.redis_password = Some(trust.redis_password());
+        record.kafka_password = Some(trust.sealing_key.derive_password("kafka_admin"));
+        record.zookeeper_password = Some(trust.sealing_key.derive_password("zookeeper_admin"));
+        record.save(&state)?;
+        deployment.ship_recipes(&recipes).await?;
+        step.done(progress, deploy::save_trust(&trust, &state)? || is_new);
+        let step = Step::begin(progress, "stack");
+        let settings = deploy::build_settings(&deployment, &record, options, spec).await?;
+        step.done(progress, deployment.apply(&settings, &trust, &mut |_| ()).await?);
+        deploy::prepare_batches(&deployment, &record)
+            .await
+            .context("creating the batch buckets")?;
+        Ok(Region { record, state })
+    }
 }
 
 /// The region's record, or a new one.

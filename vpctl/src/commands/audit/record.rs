@@ -12,7 +12,8 @@ use vp_log_shipper::Origin;
 use vp_log_shipper::audit::{self, Entry};
 use vp_pki::Who;
 
-use crate::context::{Context, read_variable};
+use crate::arguments::read_variable;
+use crate::context::Context;
 use crate::failure::{EXIT_INTERRUPTED, Exit, Failure};
 use crate::terminal::Screen;
 
@@ -39,7 +40,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Begins the entry for a command line, unless the command needs none.
 pub fn describe(mut matches: &ArgMatches) -> Option<Entry> {
-    let root = crate::command();
+    let root = crate::arguments::command();
     let mut command = &root;
     let mut words = Vec::new();
     let mut details = BTreeMap::new();
@@ -150,7 +151,7 @@ mod tests {
             ("user list", None),
             ("brake release", None),
         ] {
-            let command = crate::command().no_binary_name(true);
+            let command = crate::arguments::command().no_binary_name(true);
             let matches = command.try_get_matches_from(line.split(' ')).unwrap();
             let text = describe(&matches)
                 .map(|entry| format!("{}: {}", entry.action, super::super::format_details(&entry)));
@@ -160,7 +161,7 @@ mod tests {
 
     #[test]
     fn every_unrecorded_command_exists() {
-        let root = crate::command();
+        let root = crate::arguments::command();
         for name in UNRECORDED {
             let command = name.split(' ').try_fold(&root, clap::Command::find_subcommand);
             assert!(command.is_some(), "{name}");

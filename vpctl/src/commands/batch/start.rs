@@ -11,10 +11,9 @@ use super::selection::{self, Selection};
 use super::status::{self, BatchState};
 use super::{estimate, records, request_cancel, show, wait_until_ended};
 use crate::arguments::{BatchStartArguments, DEFAULT_FAILURES};
-use crate::commands::cloud::confirm;
 use crate::commands::recipes;
 use crate::failure::{EXIT_INTERRUPTED, Exit, Failure};
-use crate::terminal::{Screen, start_spinner, until_ctrl_c};
+use crate::terminal::{Screen, confirm, start_spinner, until_ctrl_c};
 use crate::view;
 
 pub async fn run(store: &Store, screen: &Screen, arguments: BatchStartArguments) -> Exit {

@@ -14,6 +14,7 @@ use futures::{StreamExt, stream};
 use serde_json::{Value, json};
 use vp_common::clock::{moment, unix_ms};
 use vp_common::{keys, with_causes};
+use vp_deploy::cluster::{Client, Cluster};
 use vp_proto::v1::{ClusterStatus, LogsRequest, SlotRef};
 use vp_store::Listing;
 use vp_store::jobs::{self, Job, JobState};
@@ -23,7 +24,6 @@ use self::redact::Redactor;
 use super::log_archive::{self, Entry, Query};
 use super::snapshot;
 use crate::arguments::BundleArguments;
-use crate::cluster::{Client, Cluster};
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::terminal::Screen;
@@ -110,7 +110,7 @@ impl Bundle {
         let status = cluster.status().await?;
         self.add_json("status.json", Ok(json!(model::Status::from(status.clone()))));
 
-        let plan = cluster.plan().await;
+        let plan = cluster.plan().await.map_err(Failure::from);
         if plan.is_ok() {
             self.add_log_tails(&cluster, &status).await;
         }
@@ -129,7 +129,7 @@ impl Bundle {
 
         let mut tails = stream::iter(slots).map(read_tail).buffer_unordered(CONCURRENT_REQUESTS);
         while let Some((path, response)) = tails.next().await {
-            if let Some(part) = self.note_failure(&path, response) {
+            if let Some(part) = self.note_failure(&path, response.map_err(Failure::from)) {
                 self.files.insert(path, self.redactor.redact(&String::from_utf8_lossy(&part.data)));
             }
         }

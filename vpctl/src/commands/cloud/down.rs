@@ -2,10 +2,10 @@
 
 use serde_json::json;
 use vp_deploy::Names;
+use vp_deploy::rollout::Cloud;
 
-use super::{Cloud, confirm, run_step};
 use crate::failure::{EXIT_DEGRADED, Exit};
-use crate::terminal::Screen;
+use crate::terminal::{Screen, confirm};
 use crate::view;
 
 pub async fn run(cloud: &Cloud, screen: &Screen, yes: bool, delete_buckets: bool) -> Exit {
@@ -20,14 +20,16 @@ pub async fn run(cloud: &Cloud, screen: &Screen, yes: bool, delete_buckets: bool
         confirm(screen, &question, "yes").await?;
     }
 
+    let reporter = view::steps::report_to(screen);
     let not_deleted =
-        run_step(screen, "cluster", async |progress| deployment.down(progress).await).await?;
+        reporter.run_step("cluster", async |progress| deployment.down(progress).await).await?;
     if !not_deleted.is_empty() {
         let heading = "CloudFormation could not delete these; delete them in AWS's console:";
         screen.note(&format!("{heading}\n{}", view::render_lines("  ", &not_deleted)));
     }
     if delete_buckets {
-        run_step(screen, "buckets", async |progress| deployment.delete_buckets(progress).await)
+        reporter
+            .run_step("buckets", async |progress| deployment.delete_buckets(progress).await)
             .await?;
     }
 

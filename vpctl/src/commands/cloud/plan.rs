@@ -1,136 +1,44 @@
-//! Checks whether a deployment can succeed, and works out its changes and cost. It only reads.
+//! Renders what `cloud up` would change, and the cost.
 
-use std::net::Ipv4Addr;
-use std::time::Duration;
-
-use serde::Serialize;
-use vp_aws::account::{VCPU_QUOTA, vcpu_quota};
-use vp_cluster::{Launch, apply::version};
 use vp_common::clock::moment;
-use vp_common::user_data::Aws;
-use vp_deploy::{
-    Change, Names, Recovery, Release, Restore, StackSettings, Usage, find_hourly_price,
-};
+use vp_deploy::rollout::Plan;
+use vp_deploy::{Change, Recovery, Restore, Usage};
 
-use super::sizing::{Sizing, check_live_workers, check_spot_change};
-use super::{Cloud, rotate_root};
-use crate::failure::Failure;
 use crate::terminal::Screen;
 use crate::view::{self, table::Table};
 
-/// This stands for the id of an image that is not uploaded yet.
-const NEW_IMAGE: &str = "this version's";
-/// This service of AWS responds with the caller's public address.
-const CHECK_IP: &str = "http://checkip.amazonaws.com";
-
-/// What `cloud up` would do, which is also the output of `cloud diff`.
-#[derive(Serialize)]
-pub struct Plan {
-    #[serde(skip)]
-    title: String,
-    #[serde(skip)]
-    pub settings: StackSettings,
-    /// The settings of the running cluster, if there is one.
-    #[serde(skip)]
-    pub current: Option<StackSettings>,
-    pub changes: Vec<Change>,
-    pub recovery: Recovery,
-    at_rest: Usage,
-    largest: Usage,
-    warnings: Vec<String>,
-}
-
-impl Plan {
-    /// Compares `config.yaml` and the release with what runs.
-    ///
-    /// # Errors
-    /// Fails if the account cannot run this cluster, the release does not fit what the cluster has
-    /// stored, or a change is not possible while it runs.
-    pub async fn build(cloud: &Cloud, release: &Release) -> Result<Self, Failure> {
-        let Cloud { config, deployment, session, .. } = cloud;
-        let ssh_key = cloud.read_ssh_key()?;
-        deployment.compute.check_rights().await?;
-        let current = deployment.read_settings().await?;
-        let in_force = deployment.read_apply_version().await?;
-        let upgrade_warning = check_version(release.apply_version, in_force, current.is_some())?;
-        let Sizing { vcpus, zones } = Sizing::check(cloud, current.as_ref()).await?;
-        let settings = build_settings(cloud, release, ssh_key, zones).await?;
-
-        let mut changes = settings.diff(current.as_ref());
-        if current.is_some()
-            && let Some(fixed) = changes.iter().find(|change| change.needs_down())
-        {
-            return Err(Failure::with_advice(
-                format!("{} cannot change while the cluster runs", fixed.what),
-                "undo it in config.yaml, or run `vpctl cloud down` first; the videos stay",
-            ));
-        }
-        if current.is_some() && !deployment.stack.has_this_template().await? {
-            changes.push(Change::new("template", Some("another version's"), "this version's"));
-        }
-
-        let at_rest = Usage::estimate(config, vcpus, config.workers().min);
-        let working = Usage::estimate(config, vcpus, config.workers().min.max(1));
-        let largest = Usage::estimate(config, vcpus, config.workers().max);
-        let quota = vcpu_quota(session.shared()).await.ok().flatten();
-        let warnings = [
-            cloud.config.iam_role.as_deref().map(warn_about_shared_role),
-            check_permissions(cloud).await,
-            check_quota(quota, working, largest)?,
-            check_prices(&settings),
-            check_live_workers(config),
-            current.as_ref().and_then(|current| check_spot_change(&current.spec, &settings.spec)),
-            upgrade_warning,
-            rotate_root::remind(deployment.read_rotation().await?),
-        ];
-        let warnings = warnings.into_iter().flatten().collect();
-
-        let recovery = match current {
-            Some(_) => deployment.plan_recovery().await?,
-            None => Recovery::default(),
-        };
-
-        let Names { cluster, account, region } = &deployment.names;
-        let title = format!("{cluster} in {region}, account {account}");
-        Ok(Self { title, settings, current, changes, recovery, at_rest, largest, warnings })
+pub fn render(plan: &Plan, screen: &Screen) -> String {
+    let changes = Table::indented(&plan.changes)
+        .column("WHAT", |change| &change.what)
+        .optional("NOW", |change| change.from.as_ref())
+        .column("AFTERWARDS", |change| &change.to);
+    let mut text = match &plan.current {
+        None => format!("{}: a new cluster\n\n{}", plan.title, changes.render(screen)),
+        Some(_) if plan.changes.is_empty() => format!("{}: no changes\n", plan.title),
+        Some(_) => format!("{}: changes\n\n{}", plan.title, changes.render(screen)),
+    };
+    if plan.current.is_none() {
+        text += "\nIt needs a load balancer, which AWS Support must first allow in some new \
+                 accounts.\n";
     }
-
-    pub fn render(&self, screen: &Screen) -> String {
-        let changes = Table::indented(&self.changes)
-            .column("WHAT", |change| &change.what)
-            .optional("NOW", |change| change.from.as_ref())
-            .column("AFTERWARDS", |change| &change.to);
-        let mut text = match &self.current {
-            None => format!("{}: a new cluster\n\n{}", self.title, changes.render(screen)),
-            Some(_) if self.changes.is_empty() => format!("{}: no changes\n", self.title),
-            Some(_) => format!("{}: changes\n\n{}", self.title, changes.render(screen)),
-        };
-        if self.current.is_none() {
-            text += "\nIt needs a load balancer, which AWS Support must first allow in some new \
-                     accounts.\n";
-        }
-        if self.current.is_some() && self.changes.iter().any(Change::replaces_instances) {
-            text += "\nInstances are replaced one at a time. This also undoes `vpctl resize`.\n";
-        }
-        let recovery = view::render_lines("  ", describe_recovery(&self.recovery));
-        text += &screen.render_section("Recovery", &recovery);
-
-        let describe_usage = |when, Usage { instances, dollars_per_month, .. }| {
-            let cost = match dollars_per_month {
-                Some(dollars) => format!("about ${dollars:.0} a month"),
-                None => "at an unknown price".to_owned(),
-            };
-            format!("{when:<18} {instances} instances, {cost}")
-        };
-        let usage = [
-            describe_usage("at rest", self.at_rest),
-            describe_usage("with all workers", self.largest),
-        ];
-        let disclaimer =
-            "  At the prices of us-east-1; without S3, Lambda, traffic and CPU credits.\n";
-        text + &screen.render_section("Cost", &(view::render_lines("  ", usage) + disclaimer))
-            + &screen.render_section("Warnings", &view::render_lines("  ", &self.warnings))
+    if plan.current.is_some() && plan.changes.iter().any(Change::replaces_instances) {
+        text += "\nInstances are replaced one at a time. This also undoes `vpctl resize`.\n";
     }
+    let recovery = view::render_lines("  ", describe_recovery(&plan.recovery));
+    text += &screen.render_section("Recovery", &recovery);
+
+    let describe_usage = |when, Usage { instances, dollars_per_month, .. }| {
+        let cost = match dollars_per_month {
+            Some(dollars) => format!("about ${dollars:.0} a month"),
+            None => "at an unknown price".to_owned(),
+        };
+        format!("{when:<18} {instances} instances, {cost}")
+    };
+    let usage =
+        [describe_usage("at rest", plan.at_rest), describe_usage("with all workers", plan.largest)];
+    let disclaimer = "  At the prices of us-east-1; without S3, Lambda, traffic and CPU credits.\n";
+    text + &screen.render_section("Cost", &(view::render_lines("  ", usage) + disclaimer))
+        + &screen.render_section("Warnings", &view::render_lines("  ", &plan.warnings))
 }
 
 fn describe_recovery(recovery: &Recovery) -> Vec<String> {
@@ -148,175 +56,4 @@ fn describe_recovery(recovery: &Recovery) -> Vec<String> {
         lines.push(format!("These stopped instances will be terminated and replaced: {stopped}."));
     }
     lines
-}
-
-/// Refuses a release that does not fit the apply version in force. If the release has a newer one,
-/// returns a warning that says how long it can be rolled back.
-fn check_version(
-    supports: u32,
-    in_force: Option<u32>,
-    is_running: bool,
-) -> Result<Option<String>, Failure> {
-    let Some(in_force) = in_force else { return Ok(None) };
-    version::check_release(supports, in_force).map_err(|rejection| {
-        Failure::with_advice(
-            rejection.to_string(),
-            "nothing has changed; see docs/operating/upgrades.md",
-        )
-    })?;
-    if supports == in_force {
-        return Ok(None);
-    }
-
-    let consequence = if is_running {
-        "You can roll back until you run `vpctl cloud finalize`."
-    } else {
-        "A cluster that is down starts with it, so you cannot roll back."
-    };
-    Ok(Some(format!("Apply version {supports} is new. {consequence}")))
-}
-
-async fn build_settings(
-    cloud: &Cloud,
-    release: &Release,
-    ssh_key: Option<String>,
-    zones: [String; 3],
-) -> Result<StackSettings, Failure> {
-    let Cloud { config, deployment, session, .. } = cloud;
-    let image = deployment.find_image(release).await?.unwrap_or_else(|| NEW_IMAGE.to_owned());
-    Ok(StackSettings {
-        network: config.network().unwrap_or_default(),
-        zones,
-        operators: match &config.operators {
-            Some(networks) => networks.clone(),
-            None => vec![find_own_address(session.shared().endpoint_url()).await?],
-        },
-        certificate: config.certificate.clone(),
-        live_domain: config.live_domain.clone(),
-        role: config.iam_role.clone(),
-        ssh_key,
-        launches: config.launches(&image),
-        lambdas: release.lambdas(),
-        spec: config.spec(),
-        lease_ms: config.lease_ms,
-        alarm_email: config.alarm_email.clone(),
-        kafka_max_mb: config.kafka_max_mb,
-        batch_access: config.batch_access(),
-        aws: Aws {
-            region: config.region.clone(),
-            endpoint_url: session.shared().endpoint_url().map(str::to_owned),
-            s3_endpoint_url: session.s3_endpoint_url().map(str::to_owned),
-        },
-    })
-}
-
-/// Returns a warning that names the instance types whose price is not known, if there are any.
-fn check_prices(settings: &StackSettings) -> Option<String> {
-    let types = settings.launches.values().flat_map(Launch::instance_types);
-    let unpriced: Vec<_> = types.filter(|name| find_hourly_price(name).is_none()).collect();
-    if unpriced.is_empty() {
-        return None;
-    }
-    Some(format!("vp does not know the price of {}. See EC2's price list.", unpriced.join(", ")))
-}
-
-/// Returns this computer's public address as a CIDR block. A custom `endpoint` means that AWS is
-/// emulated, so the real service is not asked.
-async fn find_own_address(endpoint: Option<&str>) -> Result<String, Failure> {
-    let request = async {
-        let client = reqwest::Client::builder().timeout(Duration::from_secs(10)).build().ok()?;
-        let response = client.get(CHECK_IP).send().await.ok()?.text().await.ok()?;
-        response.trim().parse::<Ipv4Addr>().ok()
-    };
-    let address = if endpoint.is_none() { request.await } else { None };
-    address.map(|address| format!("{address}/32")).ok_or_else(|| {
-        Failure::with_advice(
-            "this computer's public address is not known",
-            "write it into config.yaml, for example `operators: [192.0.2.1/32]`",
-        )
-    })
-}
-
-fn warn_about_shared_role(role: &str) -> String {
-    format!(
-        "ffprobe runs in Lambda without a sandbox, so a malicious video could gain the permissions \
-         of {role}. Transcode only videos that you trust, or remove iam_role."
-    )
-}
-
-/// Returns a warning, if there is one. It is not an error, because a policy may allow an action
-/// only for some resources, and the request names none.
-#[cfg(feature = "iam")]
-async fn check_permissions(cloud: &Cloud) -> Option<String> {
-    let needed = vp_deploy::list_required_actions(cloud.config.iam_role.is_some());
-    let missing = match vp_aws::iam::missing_rights(cloud.session.shared(), &needed).await {
-        Ok(missing) if missing.is_empty() => return None,
-        Ok(missing) => missing.join(", "),
-        Err(error) => return Some(format!("The keys' permissions cannot be checked ({error}).")),
-    };
-    let advice = if missing.contains("iam:CreateRole") {
-        "Name an existing role as iam_role in config.yaml, or use other keys."
-    } else {
-        "Use keys with AdministratorAccess."
-    };
-    Some(format!("The deployment will probably fail: IAM does not allow {missing}. {advice}"))
-}
-
-#[cfg(not(feature = "iam"))]
-async fn check_permissions(_: &Cloud) -> Option<String> {
-    Some("The keys' permissions are checked only by a release build of vpctl.".to_owned())
-}
-
-/// Returns a warning, if there is one. Other instances of the account count against the quota too.
-/// `working` has at least one worker, because without one no video would ever be transcoded.
-fn check_quota(
-    quota: Option<u32>,
-    working: Usage,
-    largest: Usage,
-) -> Result<Option<String>, Failure> {
-    let min_vcpus = working.vcpus;
-    let max_vcpus = largest.vcpus;
-    let advice = format!("ask for a higher EC2 quota {VCPU_QUOTA} in Service Quotas");
-    match quota {
-        None => {
-            Ok(Some(format!("The quota of vCPUs cannot be read. The cluster needs {max_vcpus}.")))
-        }
-        Some(quota) if quota < min_vcpus => Err(Failure::with_advice(
-            format!(
-                "the account may run {quota} vCPUs in this region; \
-                 the cluster needs {min_vcpus}"
-            ),
-            advice,
-        )),
-        Some(quota) if quota <= max_vcpus => Ok(Some(format!(
-            "The account may run {quota} vCPUs. All workers need {max_vcpus}, and a rollout one \
-             instance more: {advice}."
-        ))),
-        Some(_) => Ok(None),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_upgrade_says_whether_it_can_be_rolled_back_and_an_older_release_is_refused() {
-        for is_running in [true, false] {
-            let check = |in_force| check_version(1, in_force, is_running);
-            assert_eq!(check(None).unwrap(), None);
-            assert_eq!(check(Some(1)).unwrap(), None);
-            assert_eq!(check(Some(0)).unwrap().unwrap().contains("can roll back"), is_running);
-            assert!(check(Some(2)).is_err());
-        }
-    }
-
-    #[test]
-    fn a_quota_below_the_size_with_a_worker_is_refused_and_one_without_room_is_a_warning() {
-        let working = Usage { vcpus: 14, ..Usage::default() };
-        let largest = Usage { vcpus: 16, ..Usage::default() };
-        let warns = |quota| check_quota(quota, working, largest).ok().map(|text| text.is_some());
-        let outcomes = [Some(5), Some(14), Some(16), Some(32), None].map(warns);
-        assert_eq!(outcomes, [None, Some(true), Some(true), Some(false), Some(true)]);
-    }
 }

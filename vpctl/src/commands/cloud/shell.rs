@@ -4,9 +4,9 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 
 use vp_common::with_causes;
+use vp_deploy::rollout::Cloud;
 use vp_deploy::{DeployError, Keys};
 
-use super::Cloud;
 use crate::commands::kubeconfig;
 use crate::failure::{Exit, Failure};
 use crate::terminal::Screen;
@@ -27,7 +27,7 @@ pub async fn run(cloud: &Cloud, screen: &Screen, command: &[String]) -> Exit {
 
     // After `cloud down`, `vpctl backup` and `vpctl user` still work on the buckets.
     let coordinators = match cloud.find_coordinators().await {
-        Err(Failure::Deploy(DeployError::NotRunning(_))) => {
+        Err(DeployError::NotRunning(_)) => {
             screen.note("the cluster is down, so only commands that use its buckets work");
             // Without an address, `vpctl` would turn to a local region.
             vec!["cluster-is-down.invalid".to_owned()]

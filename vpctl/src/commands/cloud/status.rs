@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 use vp_aws::ec2::Instance;
 use vp_common::with_causes;
+use vp_deploy::rollout::Cloud;
 use vp_deploy::{Deployment, Names};
 
-use super::Cloud;
 use crate::failure::{EXIT_DEGRADED, Exit, Failure};
 use crate::terminal::Screen;
 use crate::view::{self, model::Status, table::Table};

@@ -11,19 +11,20 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 use vp_aws::ec2::{Compute, InstanceState};
+use vp_deploy::cluster::Cluster;
 use vp_proto::v1::{ClusterStatus, Health, Lifecycle, NodeStatus};
 
 use self::recovery::Recovery;
-pub use self::recovery::Target;
 use self::report::Report;
 use super::mutations::find_node;
 use crate::arguments::DrillArguments;
-use crate::cluster::Cluster;
 use crate::context::Context;
 use crate::failure::{EXIT_DEGRADED, EXIT_INTERRUPTED, Exit, Failure};
 use crate::terminal::{Screen, start_spinner, until_ctrl_c};
 use crate::view::units::to_millis;
 use crate::{dev, view};
+
+pub use self::recovery::Target;
 
 /// The status is polled at this interval, which limits the precision of the measured times.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -9,12 +9,13 @@ use std::collections::BTreeMap;
 
 use vp_cluster::EventKind;
 use vp_common::role::Group;
+use vp_deploy::cluster::groups::Gate;
 use vp_proto::v1::{
     ClusterStatus, CoordinatorStatus, Event, Lifecycle, NodeStatus, Phase, PlanReport, SlotStatus,
 };
 
 use super::report::{Report, SlotRecovery, Wait};
-use crate::view::model::{Gate, parse_event_kind, to_exit_code};
+use crate::view::model::{parse_event_kind, to_exit_code};
 
 /// The killed instance and its slots.
 #[derive(Debug, Clone, Default)]

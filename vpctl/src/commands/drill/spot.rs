@@ -7,14 +7,15 @@ use std::time::Duration;
 use serde::Serialize;
 use tokio::time::Instant;
 use vp_common::role::Group;
+use vp_deploy::cluster::Cluster;
 use vp_proto::v1::{ClusterStatus, Lifecycle, NodeStatus};
 
 use super::report::{Stage, render_stages};
 use crate::arguments::DrillArguments;
-use crate::cluster::Cluster;
 use crate::commands::mutations::find_node;
-use crate::context::{Context, LocalInstance};
+use crate::context::Context;
 use crate::failure::{EXIT_DEGRADED, EXIT_INTERRUPTED, Exit, Failure};
+use crate::region::LocalInstance;
 use crate::terminal::{Screen, Style, start_spinner, until_ctrl_c};
 use crate::view::units::to_millis;
 use crate::{dev, view};

@@ -5,7 +5,7 @@ mod edits;
 mod render;
 pub mod submit;
 mod timeline;
-mod watch;
+pub mod watch;
 
 use std::path::Path;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use reqwest::StatusCode;
 use vp_log_shipper::audit::Entry;
 
+use super::verification::{CheckResult, Verification, fail};
 use super::web::{Clients, load_roots, to_failure};
-use super::{CheckResult, Verification, fail};
 use crate::commands::audit::{self, Row};
 use crate::commands::log_archive::Query;
 use crate::failure::Failure;

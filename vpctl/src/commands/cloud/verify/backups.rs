@@ -5,7 +5,7 @@ use vp_common::clock::unix_ms;
 use vp_common::keys::HISTORY;
 use vp_store::backup::require_versions;
 
-use super::{CheckResult, Verification, fail};
+use super::verification::{CheckResult, Verification, fail};
 use crate::failure::Failure;
 
 /// S3 must encode this key in a listing. The next run removes what an interrupted one has left.

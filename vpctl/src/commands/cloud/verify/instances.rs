@@ -1,38 +1,13 @@
 //! The checks of the stack and its instances. They ask EC2 too, instead of relying on the cluster.
 
-use vp_proto::v1::{ClusterStatus, GroupStatus, Membership, ScaleGroupRequest, SlotStatus};
+use vp_deploy::cluster::startup::{describe_progress, has_started};
+use vp_proto::v1::{ClusterStatus, GroupStatus, Membership, SlotStatus};
 
-use super::{CheckResult, Verification, fail, network};
-use crate::cluster::{Client, Cluster, new_request_id};
+use super::network;
+use super::verification::{Bounds, CheckResult, Verification, WORKERS, fail};
 use crate::commands::drill::{self, Target};
-use crate::commands::startup::{describe_progress, has_started};
 use crate::failure::Failure;
 use crate::view::units::format_duration;
-
-const WORKERS: &str = "workers";
-
-/// The smallest and the largest number of workers.
-#[derive(Clone, Copy)]
-pub struct Bounds {
-    min: u32,
-    max: u32,
-}
-
-impl Bounds {
-    pub async fn apply(self, cluster: &Cluster) -> Result<(), Failure> {
-        let request = ScaleGroupRequest {
-            group: WORKERS.to_owned(),
-            min: Some(self.min),
-            max: Some(self.max),
-            request_id: new_request_id(),
-        };
-        cluster.call_leader("scale", Client::scale_group, request).await.map(drop)
-    }
-
-    pub fn to_command(self) -> String {
-        format!("vpctl scale workers --min {} --max {}", self.min, self.max)
-    }
-}
 
 pub async fn check_stack(run: &Verification<'_>) -> CheckResult {
     let stack = &run.cloud.deployment.stack;

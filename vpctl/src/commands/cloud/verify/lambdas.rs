@@ -2,7 +2,7 @@
 
 use vp_aws::lambdas::Lambdas;
 
-use super::{CheckResult, Verification, fail};
+use super::verification::{CheckResult, Verification, fail};
 
 /// AWS refuses an invocation without a tenant exactly if the Lambda has tenant isolation.
 pub async fn check_probe(run: &Verification<'_>) -> CheckResult {

@@ -1,7 +1,7 @@
 //! `cloud verify` checks on a deployed cluster what the emulator cannot show.
 //!
 //! To add a check, give it a variant of [`Check`], an arm in [`Verification::run_check`] and a row
-//! in docs/operating/aws.md. A check that changes something notes that in [`Undo`] first, because
+//! in docs/operating/aws.md. A check that changes something notes that in `Undo` first, because
 //! it can be cancelled at any `await`.
 
 mod audit;
@@ -10,36 +10,25 @@ mod instances;
 mod lambdas;
 mod network;
 mod report;
+mod verification;
 mod web;
 
-use std::cell::Cell;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::ValueEnum;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 use vp_common::with_causes;
+use vp_deploy::rollout::Cloud;
 use vp_deploy::{Release, find_hourly_price};
-use vp_jobs::JobId;
 use vp_store::jobs;
 
-use self::instances::Bounds;
 use self::report::{Outcome, Report};
-use super::{Cloud, confirm};
+use self::verification::{CheckResult, GRACE_PERIOD, Verification, fail};
 use crate::arguments::{Check, VerifyArguments};
-use crate::cluster::Cluster;
 use crate::failure::{EXIT_FAILED, EXIT_INTERRUPTED, Exit, Failure};
-use crate::terminal::{Screen, start_spinner};
+use crate::terminal::{Screen, confirm};
 use crate::view;
-
-const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Something that should work already gets this long, which is enough for an election or for a
-/// load balancer's health checks.
-const GRACE_PERIOD: Duration = Duration::from_secs(120);
-
-/// What a check has observed, or why it has failed.
-type CheckResult = Result<String, Failure>;
 
 /// Asks, runs the checks and writes the report. Returns 0 if they have passed.
 pub async fn run(
@@ -81,49 +70,7 @@ pub async fn run(
     Ok(if report.passed { 0 } else { EXIT_FAILED })
 }
 
-/// What the checks of one run share.
-struct Verification<'a> {
-    cloud: &'a Cloud,
-    cluster: Cluster,
-    screen: Screen,
-    sample: PathBuf,
-    has_live: bool,
-    has_ssh: bool,
-    /// The limit for each wait for instances or for a job.
-    timeout: Duration,
-    undo: Undo,
-}
-
-/// What the current check may have changed.
-#[derive(Default)]
-struct Undo {
-    original_workers: Cell<Option<Bounds>>,
-    open_job: Cell<Option<JobId>>,
-    has_user: Cell<bool>,
-}
-
-impl<'a> Verification<'a> {
-    /// Fails if no cluster is deployed.
-    async fn connect(
-        cloud: &'a Cloud,
-        release: &Release,
-        screen: &Screen,
-        options: &VerifyArguments,
-    ) -> Result<Self, Failure> {
-        let cluster = cloud.connect_to_cluster().await?;
-        let settings = cloud.deployment.read_settings().await?;
-        Ok(Self {
-            cloud,
-            cluster,
-            screen: screen.for_step(),
-            sample: release.sample(),
-            has_live: settings.as_ref().is_some_and(|settings| settings.has_live()),
-            has_ssh: settings.is_some_and(|settings| settings.ssh_key.is_some()),
-            timeout: Duration::from_secs(options.timeout),
-            undo: Undo::default(),
-        })
-    }
-
+impl Verification<'_> {
     async fn run_checks(
         &self,
         checks: &[Check],
@@ -198,36 +145,6 @@ impl<'a> Verification<'a> {
         }
         commands
     }
-
-    fn grace_period(&self) -> Duration {
-        self.timeout.min(GRACE_PERIOD)
-    }
-
-    /// Repeats `attempt` until it succeeds or the time is up, and shows its errors as progress.
-    async fn retry<T>(
-        &self,
-        step: &str,
-        limit: Duration,
-        attempt: impl AsyncFn() -> Result<T, Failure>,
-    ) -> Result<T, Failure> {
-        let started = Instant::now();
-        let bar = start_spinner(&format!("{step}:"));
-        loop {
-            let problem = match attempt().await {
-                Ok(value) => return Ok(value),
-                Err(failure) => with_causes(&failure),
-            };
-            if started.elapsed() >= limit {
-                return fail(format!("{step}, after {} s: {problem}", limit.as_secs()));
-            }
-            self.screen.show_progress(&bar, &format!("    {step}: "), &problem);
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    }
-}
-
-fn fail<T>(problem: impl Into<String>) -> Result<T, Failure> {
-    Err(Failure::Check(problem.into()))
 }
 
 fn find_skip_reason(check: Check, report: &Report, has_live: bool) -> Option<&'static str> {

@@ -15,7 +15,7 @@ use vp_common::ports::{
 };
 use vp_store::web::{keys::LIVE_INGEST, streams::LiveIngest};
 
-use super::{CheckResult, Verification, fail};
+use super::verification::{CheckResult, Verification, fail};
 use crate::failure::Failure;
 
 /// A security group drops packets, so a closed port shows only as silence.

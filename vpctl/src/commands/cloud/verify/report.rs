@@ -8,10 +8,10 @@ use regex::{Captures, Regex};
 use serde::Serialize;
 use serde_json::{Value, json};
 use vp_common::clock::unix_ms;
+use vp_deploy::cluster::Cluster;
+use vp_deploy::rollout::Cloud;
 
-use super::Cloud;
 use crate::arguments::Check;
-use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::terminal::{Screen, Style};
 use crate::view::model::{Event, Plan, Status};

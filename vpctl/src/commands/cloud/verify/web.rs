@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use vp_common::with_causes;
 use vp_jobs::{JobId, hash};
 
-use super::{CheckResult, Verification, fail};
+use super::verification::{CheckResult, Verification, fail};
 use crate::failure::Failure;
 
 /// The check has its own user, so it needs nobody's password and sees nobody's private videos.

@@ -19,8 +19,8 @@ use vp_proto::v1::operators_client::OperatorsClient;
 use vp_proto::v1::{ClusterStatus, Event, EventsRequest, PlanReport, PlanRequest, StatusRequest};
 use vp_proto::{LEADER_KEY, MAX_MESSAGE_BYTES, leader_hint};
 
-use crate::failure::Failure;
-use crate::renewal::Renewal;
+use super::renewal::Renewal;
+use crate::error::DeployError;
 
 /// This limits one call, including its connection.
 const CALL_TIMEOUT: Duration = Duration::from_millis(2_500);
@@ -42,11 +42,11 @@ const MUTATIONS: [&str; 9] = [
     "coordinators",
 ];
 
-/// The client of one coordinator. Its methods are the calls for [`Cluster::at_leader`].
+/// The client of one coordinator. Its methods are the calls for [`Cluster::call_leader`].
 pub type Client = OperatorsClient<Channel>;
 
 /// The client of one cluster's coordinators.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub struct Cluster {
     addresses: Vec<String>,
     stale: bool,
@@ -67,17 +67,17 @@ impl Cluster {
     }
 
     /// Returns the certificate that the next call would use.
-    pub async fn load_certificate(&self) -> Result<Credentials, Failure> {
+    pub async fn load_certificate(&self) -> Result<Credentials, DeployError> {
         match &self.renewal {
             Some(renewal) => renewal.load().await,
             None => Ok(self.certificate.clone()),
         }
     }
 
-    async fn configure_tls(&self) -> Result<Arc<ClientConfig>, Failure> {
+    async fn configure_tls(&self) -> Result<Arc<ClientConfig>, DeployError> {
         let certificate = self.load_certificate().await?;
         tls::client(&certificate.roots(), Some(&certificate))
-            .map_err(|error| Failure::NoCertificate { reason: error.to_string() })
+            .map_err(|error| DeployError::NoCertificate { reason: error.to_string() })
     }
 
     /// With `true`, `status` may return any coordinator's copy of the state.
@@ -93,7 +93,7 @@ impl Cluster {
     ///
     /// # Errors
     /// Fails if no coordinator responds, or if they refuse the certificate.
-    pub async fn status(&self) -> Result<ClusterStatus, Failure> {
+    pub async fn status(&self) -> Result<ClusterStatus, DeployError> {
         let tls = &self.configure_tls().await?;
         let mut requests: FuturesUnordered<_> = self
             .addresses
@@ -140,13 +140,13 @@ impl Cluster {
         let tried = self.describe_attempts(&reasons);
         match newest {
             Some(status) => Ok(status),
-            None if is_untrusted => Err(Failure::Untrusted { reason: tried }),
-            None => Err(Failure::Unreachable { tried }),
+            None if is_untrusted => Err(DeployError::Untrusted { reason: tried }),
+            None => Err(DeployError::Unreachable { tried }),
         }
     }
 
     /// Fetches the leader's planned actions and what it waits for.
-    pub async fn plan(&self) -> Result<PlanReport, Failure> {
+    pub async fn plan(&self) -> Result<PlanReport, DeployError> {
         self.call_leader("plan", Client::plan, PlanRequest {}).await
     }
 
@@ -155,7 +155,7 @@ impl Cluster {
         &self,
         after_revision: u64,
         follow: bool,
-    ) -> Result<Streaming<Event>, Failure> {
+    ) -> Result<Streaming<Event>, DeployError> {
         self.call_leader("events", Client::events, EventsRequest { after_revision, follow }).await
     }
 
@@ -208,7 +208,7 @@ impl Cluster {
         name: &str,
         call: impl AsyncFn(&mut Client, R) -> Result<tonic::Response<T>, Status>,
         request: R,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, DeployError> {
         let tls = &self.configure_tls().await?;
         let deadline = Instant::now() + SEARCH_TIMEOUT;
         let mut search = LeaderSearch::default();
@@ -236,14 +236,14 @@ impl Cluster {
                 && !search.has_reached_follower
                 && !search.may_have_applied
             {
-                return Err(Failure::Untrusted { reason });
+                return Err(DeployError::Untrusted { reason });
             }
             search.hint = search.hint.filter(|hint| !self.addresses.contains(hint));
             if search.hint.is_none() {
                 tokio::time::sleep(RETRY_DELAY).await;
             }
         }
-        Err(search.to_failure(name, self.describe_attempts(&search.reasons)))
+        Err(search.to_error(name, self.describe_attempts(&search.reasons)))
     }
 }
 
@@ -283,17 +283,20 @@ impl LeaderSearch {
         }
     }
 
-    fn to_failure(&self, name: &str, tried: String) -> Failure {
+    fn to_error(&self, name: &str, tried: String) -> DeployError {
         if self.may_have_applied && MUTATIONS.contains(&name) {
             let advice = "check before trying again: `vpctl status`, `vpctl events`";
-            Failure::with_advice(format!("{name} ({tried}): outcome unknown"), advice)
+            DeployError::with_advice(format!("{name} ({tried}): outcome unknown"), advice)
         } else if let Some(reason) = &self.abort_reason {
-            Failure::with_advice(format!("{name}: {reason}"), "run the command again in a minute")
+            DeployError::with_advice(
+                format!("{name}: {reason}"),
+                "run the command again in a minute",
+            )
         } else if self.has_reached_follower {
             let advice = "`vpctl status` shows which coordinators are missing; a majority must run";
-            Failure::with_advice(format!("no coordinator leads ({tried})"), advice)
+            DeployError::with_advice(format!("no coordinator leads ({tried})"), advice)
         } else {
-            Failure::Unreachable { tried }
+            DeployError::Unreachable { tried }
         }
     }
 }
@@ -353,11 +356,11 @@ fn describe_error(status: &Status) -> String {
     }
 }
 
-fn to_refusal(name: &str, status: &Status) -> Failure {
+fn to_refusal(name: &str, status: &Status) -> DeployError {
     match status.code() {
-        Code::Unimplemented => Failure::Refused(format!(
+        Code::Unimplemented => DeployError::Refused(format!(
             "{name}: the coordinator does not support this call; it may have an older version"
         )),
-        _ => Failure::Refused(format!("{name}: {}", describe_error(status))),
+        _ => DeployError::Refused(format!("{name}: {}", describe_error(status))),
     }
 }

@@ -5,16 +5,17 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vp_common::ports::COORDINATOR_PORT;
-use vp_deploy::{DeployError, Deployment};
 use vp_proto::v1::{
     BrakeStatus, ClusterStatus, ConfirmTerminatedRequest, Lifecycle, ReleaseBrakeRequest,
     ShowBrakeRequest,
 };
 
+use super::cloud::Cloud;
+use crate::cluster::startup::Startup;
 use crate::cluster::{Client, Cluster, new_request_id};
-use crate::commands::startup::Startup;
-use crate::failure::Failure;
-use crate::terminal::{Screen, start_spinner};
+use crate::deployment::Deployment;
+use crate::error::DeployError;
+use crate::progress::{Event, Reporter};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The port counts as blocked when this many retries have failed, each after a sign of a leader.
@@ -27,20 +28,21 @@ const OPERATOR: &str = "vpctl cloud up";
 /// # Errors
 /// Fails early if the cluster runs but does not answer. The error names the allowed `operators`.
 pub async fn reach_and_unblock(
-    deployment: &Deployment,
+    cloud: &Cloud,
     cluster: &Cluster,
     operators: &[String],
-    screen: &Screen,
     timeout: Duration,
-) -> Result<Startup, Failure> {
+) -> Result<Startup, DeployError> {
+    let Cloud { deployment, reporter, .. } = cloud;
     let started = Instant::now();
-    let bar = start_spinner("coordinators");
+    let step = "coordinators";
+    let _running = reporter.start(step);
     let has_leader = async || Ok(started.elapsed() < timeout && deployment.has_leader().await?);
 
     loop {
         let progress = match fetch_status(cluster, has_leader, operators).await {
-            Err(failure @ Failure::Unreachable { .. }) => format!("no leader yet; {failure}"),
-            Err(failure) => return Err(failure),
+            Err(error @ DeployError::Unreachable { .. }) => format!("no leader yet; {error}"),
+            Err(error) => return Err(error),
             Ok(status) if status.leader_id == 0 => "no leader yet".to_owned(),
             Ok(status) => {
                 let forgotten = list_forgotten_nodes(deployment, &status).await?;
@@ -48,13 +50,13 @@ pub async fn reach_and_unblock(
                     return Ok(Startup::Ready);
                 }
                 // The leader refuses until it has asked EC2 itself, so a failure is only shown.
-                match confirm_gone(cluster, screen, &status, &forgotten).await {
+                match confirm_gone(cluster, reporter, &status, &forgotten).await {
                     Ok(()) => format!("EC2 no longer lists {}", forgotten.join(" ")),
-                    Err(failure) => failure.to_string(),
+                    Err(error) => error.to_string(),
                 }
             }
         };
-        screen.show_progress(&bar, "  coordinators: ", &progress);
+        reporter.send(Event::Progress { step, text: &progress });
 
         if started.elapsed() >= timeout {
             return Ok(Startup::TimedOut { progress });
@@ -68,17 +70,19 @@ async fn fetch_status(
     cluster: &Cluster,
     has_leader: impl AsyncFn() -> Result<bool, DeployError>,
     operators: &[String],
-) -> Result<ClusterStatus, Failure> {
+) -> Result<ClusterStatus, DeployError> {
     let mut retries = 0;
     loop {
         let tried = match cluster.status().await {
             // A proxy that intercepts TLS looks like a coordinator of another cluster.
-            Err(Failure::Unreachable { tried } | Failure::Untrusted { reason: tried }) => tried,
+            Err(DeployError::Unreachable { tried } | DeployError::Untrusted { reason: tried }) => {
+                tried
+            }
             response => return response,
         };
 
         if retries == MAX_RETRIES {
-            return Err(Failure::with_advice(
+            return Err(DeployError::with_advice(
                 format!("the cluster runs, but this computer cannot reach it ({tried})"),
                 format!(
                     "port {COORDINATOR_PORT} is open to {}: add this computer's public address to \
@@ -89,7 +93,7 @@ async fn fetch_status(
             ));
         }
         if !has_leader().await? {
-            return Err(Failure::Unreachable { tried });
+            return Err(DeployError::Unreachable { tried });
         }
         retries += 1;
     }
@@ -100,7 +104,7 @@ async fn fetch_status(
 async fn list_forgotten_nodes(
     deployment: &Deployment,
     status: &ClusterStatus,
-) -> Result<Vec<String>, Failure> {
+) -> Result<Vec<String>, DeployError> {
     let unfenced = status.nodes.iter().filter(|node| node.lifecycle() != Lifecycle::Fenced);
     let mut ids: Vec<String> = unfenced.map(|node| node.instance_id.clone()).collect();
 
@@ -112,15 +116,15 @@ async fn list_forgotten_nodes(
 /// Does what `vpctl brake release` and `vpctl gone` do, as far as the nodes' states allow it now.
 async fn confirm_gone(
     cluster: &Cluster,
-    screen: &Screen,
+    reporter: &Reporter,
     status: &ClusterStatus,
     forgotten: &[String],
-) -> Result<(), Failure> {
+) -> Result<(), DeployError> {
     let brake = cluster.call_leader("brake show", Client::show_brake, ShowBrakeRequest {}).await?;
     if should_release(&brake, forgotten) {
         let request = ReleaseBrakeRequest { by: OPERATOR.to_owned(), request_id: new_request_id() };
         cluster.call_leader("brake release", Client::release_brake, request).await?;
-        screen.report("  released the brake, because EC2 lists none of the silent nodes");
+        reporter.note("  released the brake, because EC2 lists none of the silent nodes");
     }
 
     for node in &status.nodes {
@@ -131,7 +135,7 @@ async fn confirm_gone(
                 request_id: new_request_id(),
             };
             cluster.call_leader("gone", Client::confirm_terminated, request).await?;
-            screen.report(&format!("  confirmed that {} is gone", node.instance_id));
+            reporter.note(&format!("  confirmed that {} is gone", node.instance_id));
         }
     }
     Ok(())
@@ -173,12 +177,11 @@ mod tests {
         let operators = ["192.0.2.1/32", "198.51.100.0/24"].map(str::to_owned);
 
         let starting = fetch_status(&cluster, async || Ok(false), &operators).await.unwrap_err();
-        assert!(matches!(starting, Failure::Unreachable { .. }), "{starting:?}");
+        assert!(matches!(starting, DeployError::Unreachable { .. }), "{starting:?}");
 
         let blocked = fetch_status(&cluster, async || Ok(true), &operators).await.unwrap_err();
-        let problem = blocked.to_string();
+        let DeployError::WithAdvice { problem, advice } = blocked else { panic!("{blocked:?}") };
         assert!(problem.contains(&address) && problem.contains(" time"), "{problem}");
-        let advice = blocked.next_step().unwrap();
         assert!(advice.contains("7400 is open to 192.0.2.1/32, 198.51.100.0/24"), "{advice}");
     }
 }

@@ -5,17 +5,19 @@ use std::collections::BTreeSet;
 use vp_cluster::Group;
 use vp_cluster::instance_types::{self, Needs};
 use vp_common::user_data::SpecFile;
-use vp_deploy::{Config, StackSettings, sum_role_memory_mib};
 
-use super::Cloud;
-use crate::failure::Failure;
+use super::cloud::Cloud;
+use crate::config::Config;
+use crate::error::DeployError;
+use crate::roles::sum_role_memory_mib;
+use crate::settings::StackSettings;
 
 /// Releases are built only for this architecture.
 const ARCHITECTURE: &str = "x86_64";
 
 /// What follows from a cluster's instance types.
 pub struct Sizing {
-    /// The vCPUs of one instance of each of [`vp_deploy::GROUPS`].
+    /// The vCPUs of one instance of each of [`crate::GROUPS`].
     pub vcpus: [u32; 3],
     pub zones: [String; 3],
 }
@@ -25,7 +27,10 @@ impl Sizing {
     ///
     /// # Errors
     /// Names the line of a type that is unusable, or is not offered in three zones with the others.
-    pub async fn check(cloud: &Cloud, current: Option<&StackSettings>) -> Result<Self, Failure> {
+    pub async fn check(
+        cloud: &Cloud,
+        current: Option<&StackSettings>,
+    ) -> Result<Self, DeployError> {
         let spec = cloud.config.spec();
         let launches = cloud.config.launches("");
         let zones = current.map_or(&[][..], |current| &current.zones);

@@ -1,14 +1,12 @@
-//! Waits for a starting cluster and shows its progress, for `dev up` and `cloud up`.
+//! Waits for a starting cluster and reports its progress, for `dev up` and `cloud up`.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 use vp_proto::v1::{ClusterStatus, Health, Lifecycle, Phase};
 
-use crate::cluster::Cluster;
-use crate::failure::Failure;
-use crate::terminal::{Screen, start_spinner};
-use crate::view::units::{format_duration, to_millis};
+use super::client::Cluster;
+use crate::progress::{Event, Reporter};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// For this long, it is normal that no coordinator answers, so the error is not shown.
@@ -26,39 +24,33 @@ pub enum Startup {
 ///
 /// # Errors
 /// Calls `check` after each poll, and returns its first error.
-pub async fn wait_for_health(
+pub async fn wait_for_health<E>(
     cluster: &Cluster,
-    screen: &Screen,
+    reporter: &Reporter,
     timeout: Duration,
-    check: impl Fn() -> Result<(), Failure>,
-) -> Result<Startup, Failure> {
+    check: impl Fn() -> Result<(), E>,
+) -> Result<Startup, E> {
     let started = Instant::now();
-    let bar = start_spinner("cluster");
+    let step = "cluster";
+    let _running = reporter.start(step);
     loop {
         let progress = match cluster.status().await {
             Ok(status) if has_started(&status) => break,
             Ok(status) => describe_progress(&status),
             Err(_) if started.elapsed() < QUIET_START => "coordinators are starting".to_owned(),
-            Err(failure) => failure.to_string(),
+            Err(error) => error.to_string(),
         };
         check()?;
-        screen.show_progress(&bar, "  cluster: ", &progress);
+        reporter.send(Event::Progress { step, text: &progress });
 
         if started.elapsed() >= timeout {
-            bar.finish_and_clear();
             return Ok(Startup::TimedOut { progress });
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 
-    bar.finish_and_clear();
-    print_step(screen, "cluster healthy", started.elapsed(), "");
+    reporter.send(Event::Succeeded { step: "cluster healthy", took: started.elapsed() });
     Ok(Startup::Ready)
-}
-
-/// Prints the line for a finished step.
-pub fn print_step(screen: &Screen, step: &str, duration: Duration, note: &str) {
-    screen.report(&format!("  {step:<20} {:>9}{note}", format_duration(to_millis(duration))));
 }
 
 /// Health alone is not enough, because a node that has not joined has no slot that could be missed.

@@ -1,5 +1,7 @@
 //! `dev` manages the region on this machine. `up` shows its steps until the cluster is healthy.
 
+mod logs;
+
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
 use std::path::Path;
@@ -9,22 +11,21 @@ use serde_json::json;
 use tokio::time::Instant;
 use vp_aws::Session;
 use vp_aws::s3::ObjectStore;
+use vp_deploy::cluster::startup::{Startup, wait_for_health};
+use vp_deploy::cluster::{Cluster, load_certificate};
 use vp_localcloud::region::{self, Progress, Region, RegionError, RegionStatus, UpOptions};
 use vp_pki::Rank;
 use vp_store::web::WebStore;
 
-use super::logs;
-use super::selection::{DEFAULT_REGION, find_implied_region, find_state_directory};
 use crate::arguments::dev::{DevCommand, InstanceKind, UpArguments};
 use crate::arguments::{ContextArguments, quote_for_shell};
-use crate::cluster::Cluster;
-use crate::commands::cloud::confirm;
 use crate::commands::kubeconfig;
-use crate::commands::startup::{Startup, print_step, wait_for_health};
-use crate::context::{NoRegion, load_certificate};
+use crate::dev::selection::{DEFAULT_REGION, find_implied_region, find_state_directory};
 use crate::failure::{EXIT_DEGRADED, Exit, Failure};
-use crate::terminal::{Screen, Style, start_spinner};
+use crate::region::NoRegion;
+use crate::terminal::{Screen, Style, confirm, start_spinner};
 use crate::view;
+use crate::view::steps::{self, print_step};
 use crate::view::table::{Cell, Table};
 use crate::view::units::{format_duration, to_millis};
 
@@ -137,9 +138,9 @@ async fn up(
     }
 
     let should_wait = !arguments.no_wait;
-    let mut exit_code = 0;
+    let mut is_healthy = true;
     if should_wait && options.coordinators {
-        exit_code =
+        is_healthy =
             wait_until_healthy(&region, screen, Duration::from_secs(arguments.timeout)).await?;
     }
     screen.report_damaged(&region.resume_jobs().await?);
@@ -150,13 +151,13 @@ async fn up(
     let output = json!({
         "region": options.name,
         "network": region.record().addresses().to_string(),
-        "healthy": should_wait.then_some(exit_code == 0),
+        "healthy": should_wait.then_some(is_healthy),
         "took_ms": took_ms,
         "web_url": web_url,
     });
     let summary = render_summary(&region, &options, &web_url, took_ms);
-    view::show(screen, &output, if exit_code == 0 { &summary } else { "" })?;
-    Ok(exit_code)
+    view::show(screen, &output, if is_healthy { &summary } else { "" })?;
+    Ok(if is_healthy { 0 } else { EXIT_DEGRADED })
 }
 
 /// Adds the file's name to an error in a spec, because the emulator sees only its text.
@@ -206,8 +207,12 @@ async fn create_sign_in_url(region: &Region) -> Result<String, Failure> {
     Ok(format!("{}#token={token}", region.page_url()))
 }
 
-/// Waits until the cluster is healthy. After the time limit it prints what is missing.
-async fn wait_until_healthy(region: &Region, screen: &Screen, timeout: Duration) -> Exit {
+/// Returns whether the cluster became healthy in time, and otherwise prints what is missing.
+async fn wait_until_healthy(
+    region: &Region,
+    screen: &Screen,
+    timeout: Duration,
+) -> Result<bool, Failure> {
     let certificate = load_certificate(&region.operator(Rank::Admin))?;
     let cluster = Cluster::new(region.record().coordinators.clone(), certificate);
     let still_runs = || {
@@ -215,16 +220,16 @@ async fn wait_until_healthy(region: &Region, screen: &Screen, timeout: Duration)
         if region.record().is_stopped() { Err(Failure::NoCluster { reason }) } else { Ok(()) }
     };
 
-    let startup = wait_for_health(&cluster, screen, timeout, still_runs).await?;
+    let startup = wait_for_health(&cluster, &steps::report_to(screen), timeout, still_runs).await?;
     let Startup::TimedOut { progress } = startup else {
-        return Ok(0);
+        return Ok(true);
     };
     let verdict = screen.paint_stderr(Style::Bad, "the cluster is not healthy");
     screen.note(&format!("{verdict} after {}: {progress}", format_duration(to_millis(timeout))));
     screen.note(
         "`vpctl status` and `vpctl plan` show what it waits for; `vpctl dev logs` lists the logs",
     );
-    Ok(EXIT_DEGRADED)
+    Ok(false)
 }
 
 async fn stop(flags: &ContextArguments, state: &Path, screen: &Screen) -> Exit {
