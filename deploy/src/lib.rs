@@ -51,6 +51,6 @@ pub use recovery::{Recovery, Restore};
 pub use release::Release;
 pub use root::remind_of_rotation;
 pub use settings::{GROUPS, Launches, StackSettings, default_roles};
-pub use snapshot::SnapshotFile;
+pub use snapshot::{SavedState, SnapshotFile};
 pub use stack::ClusterStack;
 pub use trust::Trust;

@@ -197,7 +197,7 @@ impl<'a, S: RecordStore, J: Join, D: Disk> Bootstrap<'a, S, J, D> {
             draft.disks.insert(number, own_disk);
             self.waited = Duration::ZERO;
         } else if draft.is_complete(self.waited >= self.me.restore_wait) {
-            draft.seal();
+            record::seal(&mut draft);
         } else {
             self.waited += self.me.again;
             return Ok(Progress::Wait(format!(

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use vp_aws::ec2::InstanceState;
+use vp_cluster::MemberState;
+use vp_cluster::coordinators::record::ClusterRecord;
 use vp_store::status::{ClusterStatus, StatusEvent};
 
 use crate::error::DeployError;
@@ -24,7 +26,7 @@ pub struct Restore {
 }
 
 pub struct Evidence {
-    pub record: Record,
+    pub record: ClusterRecord,
     /// The latest snapshot of the record's incarnation, or else the one that it was restored from.
     pub snapshot: Option<SnapshotFile>,
     pub status: ClusterStatus,
@@ -33,34 +35,6 @@ pub struct Evidence {
     pub instances: BTreeMap<String, InstanceState>,
     /// The instances that somebody has exempted from replacement. They are left alone.
     pub kept: Vec<String>,
-}
-
-/// The relevant part of the cluster record (`coordinator/src/bootstrap/record.rs`).
-#[derive(Default, Deserialize)]
-pub struct Record {
-    /// A draft has none.
-    incarnation: Option<String>,
-    disks: BTreeMap<u32, FounderDisk>,
-    pub restored: Option<Restored>,
-}
-
-#[derive(Deserialize)]
-struct FounderDisk {
-    instance_id: String,
-}
-
-#[derive(Deserialize)]
-pub struct Restored {
-    pub key: String,
-    unix_ms: u64,
-}
-
-impl Record {
-    /// Whether a leader of this incarnation has saved the snapshot.
-    pub fn is_origin_of(&self, snapshot: &SnapshotFile) -> bool {
-        let cluster_id = &snapshot.header.cluster_id;
-        self.incarnation.as_ref().is_some_and(|incarnation| cluster_id.ends_with(incarnation))
-    }
 }
 
 impl Evidence {
@@ -118,15 +92,15 @@ impl Evidence {
 
     /// Lists the voters' instances. Until a leader has saved a snapshot, these are the founders.
     fn list_voters(&self) -> Vec<&str> {
-        let own_snapshot = self.snapshot.as_ref().filter(|file| self.record.is_origin_of(file));
+        let own_snapshot = self.snapshot.as_ref().filter(|file| file.is_from(&self.record));
         let Some(snapshot) = own_snapshot else {
             return self.record.disks.values().map(|disk| disk.instance_id.as_str()).collect();
         };
 
-        let members = snapshot.state["coordinators"]["members"].as_object().into_iter().flatten();
+        let members = snapshot.state.coordinators.members.values();
         members
-            .filter(|(_, member)| member["state"] == "voter")
-            .filter_map(|(_, member)| member["instance"].as_str())
+            .filter(|member| member.state == MemberState::Voter)
+            .filter_map(|member| Some(member.instance.as_ref()?.0.as_str()))
             .collect()
     }
 }
@@ -135,17 +109,25 @@ impl Evidence {
 mod tests {
     use InstanceState::{Pending, Running, ShuttingDown, Stopped, Stopping, Unknown};
     use serde_json::json;
+    use vp_cluster::coordinators::record::{FounderDisk, Restored};
     use vp_common::snapshot::{FORMAT, Header};
 
     use super::*;
+    use crate::snapshot::SavedState;
 
     /// The instances a, b and c have founded the cluster. Since then, d has replaced c, and e has
     /// become a learner.
     fn build_evidence(instances: &[(&str, InstanceState)]) -> Evidence {
-        let disk = |id| json!({"instance_id": id});
-        let disks = json!({"1": disk("a"), "2": disk("b"), "3": disk("c")});
-        let voter = |id| json!({"instance": id, "state": "voter"});
-        let learner = json!({"instance": "e", "state": "learner"});
+        let disk = |id: &str| FounderDisk { instance_id: id.to_owned(), nonce: 0 };
+        let disks = BTreeMap::from([(1, disk("a")), (2, disk("b")), (3, disk("c"))]);
+        let member = |id, state| {
+            json!({
+                "slot": 1, "address": "", "instance": id, "state": state, "fenced": false,
+                "max_apply_version": 1,
+            })
+        };
+        let voter = |id| member(id, "voter");
+        let learner = member("e", "learner");
         let members = json!({"1": voter("a"), "2": voter("b"), "4": voter("d"), "5": learner});
         let header = Header {
             format: FORMAT,
@@ -156,10 +138,15 @@ mod tests {
             saved_unix_ms: 1,
             sha256: String::new(),
         };
-        let state = json!({"coordinators": {"members": members}});
+        let mut state = SavedState::default();
+        state.coordinators.members = serde_json::from_str(&members.to_string()).unwrap();
 
         Evidence {
-            record: Record::deserialize(json!({"incarnation": "first", "disks": disks})).unwrap(),
+            record: ClusterRecord {
+                incarnation: Some("first".to_owned()),
+                disks,
+                ..Default::default()
+            },
             snapshot: Some(SnapshotFile { header, state, bytes: Vec::new() }),
             status: ClusterStatus::default(),
             kept: Vec::new(),
@@ -194,7 +181,7 @@ mod tests {
         ] {
             let mut evidence = build_evidence(&founders[..running]);
             evidence.record.incarnation = incarnation.map(str::to_owned);
-            evidence.record.restored = Some(Restored { key: String::new(), unix_ms: 2 });
+            evidence.record.restored = Some(Restored { unix_ms: 2, ..Restored::default() });
             assert_eq!(evidence.is_quorum_lost(), is_lost, "{incarnation:?} with {running}");
         }
     }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use serde::{Serialize, de::DeserializeOwned};
 use vp_common::keys::{LATEST_SNAPSHOT, RECORD, STATUS};
 
-use self::evidence::{Evidence, Record};
+use self::evidence::Evidence;
 use crate::deployment::Deployment;
 use crate::error::DeployError;
 use crate::snapshot::SnapshotFile;
@@ -95,10 +95,10 @@ impl Deployment {
     /// A damaged object counts as missing, so that it cannot block the update of a working cluster.
     async fn gather_evidence(&self) -> Result<Evidence, DeployError> {
         let status = self.read_or_default(STATUS).await?;
-        let record: Record = self.read_or_default(RECORD).await?;
+        let record = self.read_or_default(RECORD).await?;
 
         let latest = self.read_snapshot(LATEST_SNAPSHOT).await?;
-        let mut snapshot = latest.filter(|snapshot| record.is_origin_of(snapshot));
+        let mut snapshot = latest.filter(|snapshot| snapshot.is_from(&record));
         if snapshot.is_none()
             && let Some(restored) = &record.restored
         {

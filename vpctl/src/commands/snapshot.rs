@@ -3,11 +3,11 @@
 
 use std::path::Path;
 
-use serde_json::{Value, json};
+use serde_json::json;
 use vp_common::clock::moment;
 use vp_common::snapshot;
 use vp_deploy::cluster::{Client, Cluster};
-use vp_deploy::{DeployError, SnapshotFile};
+use vp_deploy::{DeployError, SavedState, SnapshotFile};
 use vp_proto::v1::{ClusterStatus, CoordinatorStatus, SaveSnapshotRequest, SavedSnapshot};
 
 use crate::arguments::SnapshotCommand;
@@ -68,17 +68,16 @@ pub fn replace(file: &Path, bytes: &[u8]) -> Result<(), Failure> {
 
 fn inspect(screen: &Screen, file: &Path) -> Exit {
     let saved = read(file)?;
-    let count = |entries: &Value| entries.as_object().map_or(0, serde_json::Map::len);
 
     let output = json!({
         "cluster": saved.header.cluster,
         "cluster_id": saved.header.cluster_id,
         "revision": saved.header.index,
         "saved_unix_ms": saved.header.saved_unix_ms,
-        "apply_version": saved.state["apply_version"],
-        "coordinators": count(&saved.state["coordinators"]["slots"]),
-        "nodes": count(&saved.state["nodes"]),
-        "slots": count(&saved.state["slots"]),
+        "apply_version": saved.state.apply_version,
+        "coordinators": saved.state.coordinators.slots.len(),
+        "nodes": saved.state.nodes.len(),
+        "slots": saved.state.slots.len(),
         "bytes": saved.bytes.len(),
     });
 
@@ -151,7 +150,7 @@ async fn restore(
 
 /// Refuses a restore in two cases. If a coordinator leads, acknowledged changes would be lost. If a
 /// coordinator is not in the snapshot, it could continue beside the restored cluster.
-fn check_restore_is_safe(status: &ClusterStatus, saved: &Value) -> Result<(), Failure> {
+fn check_restore_is_safe(status: &ClusterStatus, saved: &SavedState) -> Result<(), Failure> {
     let leader = status.leader_id;
     if leader != 0 {
         return Err(Failure::with_advice(
@@ -162,7 +161,7 @@ fn check_restore_is_safe(status: &ClusterStatus, saved: &Value) -> Result<(), Fa
     }
 
     let unknown = status.coordinators.iter().find(|coordinator| {
-        saved["coordinators"]["slots"].get(coordinator.id.to_string()).is_none()
+        saved.coordinators.slots.keys().all(|number| u64::from(*number) != coordinator.id)
     });
     match unknown {
         Some(CoordinatorStatus { id, .. }) => Err(Failure::with_advice(

@@ -2,5 +2,6 @@
 //! snapshot.
 
 pub mod membership;
+pub mod record;
 pub mod resize;
 pub mod restore;
