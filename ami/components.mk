@@ -130,6 +130,8 @@ DNS_PLUGINS := bind|cache|errors|forward|health|hosts|kubernetes|loadbalance|rea
 configure.coredns = sed -i -E '/^($(DNS_PLUGINS)):/!d' plugin.cfg && \
 	go run $(GO_FLAGS) directives_generate.go
 GO_FLAGS = -p $(JOBS) -buildvcs=false -trimpath -gcflags='all=-dwarf=false $(UNOPTIMISED)'
+# Go sets no deadline for downloads. It keeps the finished ones, so another `make` continues.
+GO_DEADLINE := timeout --foreground --verbose 1h
 
 # A pin names a release, its hash and the binary's directory. The release's go.sum pins the rest.
 # Go runs at a low priority, so that it fills the cores that Cargo's largest crates leave idle.
@@ -139,9 +141,11 @@ $C/bin/%: export CGO_ENABLED := 0
 $C/bin/%: %.pin
 	$(begin); rm -rf $@.source
 	read -r module hash _ <$<; \
-	found=$$(go mod download -json "$$module") || { echo "$$found"; exit 1; }; \
+	found=$$($(GO_DEADLINE) go mod download -json "$$module") || { echo "$$found"; exit 1; }; \
 	grep -qF "\"Sum\": \"$$hash\"" <<<"$$found" || { echo "$$module: wrong hash"; exit 1; }; \
 	cp -r --no-preserve=mode "$$(sed -n 's/^\t"Dir": "\(.*\)",$$/\1/p' <<<"$$found")" $@.source
 	$(if $(configure.$*),cd $@.source && $(configure.$*))
+	: "Listing the dependencies downloads them, so the compiler needs no deadline."
+	$(GO_DEADLINE) go list -C $@.source -buildvcs=false -deps "$$(cut -d ' ' -f 3 $<)" >/dev/null
 	nice go build -C $@.source $(GO_FLAGS) -ldflags='-s -w' -o ../$*.new "$$(cut -d ' ' -f 3 $<)"
 	rm -r $@.source; $(finish)

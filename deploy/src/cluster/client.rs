@@ -173,11 +173,9 @@ impl Cluster {
 
     async fn connect(tls: &Arc<ClientConfig>, address: &str) -> Result<Client, Status> {
         let unknown = || Status::unavailable(format!("the address of {address} cannot be found"));
-        let to = tokio::net::lookup_host(address)
-            .await
-            .map_err(|_| unknown())?
-            .next()
-            .ok_or_else(unknown)?;
+        let lookup = tokio::time::timeout(SEARCH_TIMEOUT, tokio::net::lookup_host(address));
+        let Ok(Ok(mut resolved)) = lookup.await else { return Err(unknown()) };
+        let to = resolved.next().ok_or_else(unknown)?;
 
         let endpoint = Endpoint::from_static("http://coordinator")
             .http2_keep_alive_interval(Duration::from_secs(1))

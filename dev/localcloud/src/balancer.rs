@@ -36,6 +36,9 @@ use crate::instance_manager::launcher::Launcher;
 const CHECK: Duration = Duration::from_secs(1);
 /// How long a request is retried while no node accepts it.
 const RETRY: Duration = Duration::from_secs(4);
+/// This limits each pause in a response, and the wait for its headers. That wait includes sending
+/// an upload's part, or joining all parts.
+const READ_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Requests to the web app are small: videos go to S3.
 const MAX_REQUEST: usize = 1024 * 1024;
 /// RFC 9110, section 7.6.1.
@@ -113,7 +116,11 @@ pub async fn run(state: &Path) -> anyhow::Result<()> {
 
 fn client_builder() -> reqwest::ClientBuilder {
     let no_redirects = reqwest::redirect::Policy::none();
-    reqwest::Client::builder().no_proxy().redirect(no_redirects).connect_timeout(CONNECT)
+    reqwest::Client::builder()
+        .no_proxy()
+        .redirect(no_redirects)
+        .connect_timeout(CONNECT)
+        .read_timeout(READ_TIMEOUT)
 }
 
 async fn forward_connections(

@@ -46,7 +46,10 @@ pub(super) enum Ready {
 impl Ready {
     async fn reached(&self) -> bool {
         match self {
-            Self::Listens(address) => tokio::net::TcpStream::connect(address).await.is_ok(),
+            Self::Listens(address) => {
+                let connecting = tokio::net::TcpStream::connect(address);
+                matches!(tokio::time::timeout(READY, connecting).await, Ok(Ok(_)))
+            }
             Self::Holds(path) => File::open(path).is_ok_and(|file| file.try_lock().is_err()),
         }
     }

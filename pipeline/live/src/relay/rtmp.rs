@@ -76,7 +76,10 @@ async fn relay_rtmp(
             // Errors are ignored, because the copy of a refused publisher has no reader, and
             // `outbound` notices when the server has closed.
             let _ = copy.write_all(&buffer[..size]).await;
-            let _ = to_server.write_all(&buffer[..size]).await;
+            if timeout(IDLE_TIMEOUT, to_server.write_all(&buffer[..size])).await.is_err() {
+                status.close(Closed::ByServer);
+                return;
+            }
         }
         status.close(Closed::ByPublisher);
         let _ = to_server.shutdown().await;
