@@ -17,9 +17,13 @@ const AUDITED: &[&str] = &[
     "SlotRef",
 ];
 
+/// `vpctl` prints these messages as JSON (docs/reference/json.md), so their fields must not be
+/// renamed.
+const PRINTED: &[&str] = &["Demand", "KeptVolume", "LastExit", "PodStatus"];
+
 fn main() -> std::io::Result<()> {
     let mut builder = tonic_prost_build::configure();
-    for message in AUDITED {
+    for message in AUDITED.iter().chain(PRINTED) {
         builder = builder.type_attribute(message, "#[derive(serde::Serialize)]");
     }
     builder.compile_protos(

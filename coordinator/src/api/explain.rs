@@ -69,7 +69,7 @@ pub fn last_exit(obs: &Observations, id: &SlotId, slot: &Slot) -> Option<v1::Las
     let exit = reported.or(slot.last_exit.as_ref())?;
     Some(v1::LastExit {
         unix_ms: exit.unix_ms,
-        instance_id: exit.node.to_string(),
+        instance: exit.node.to_string(),
         end: exit.end.to_string(),
         log: exit.log.iter().map(ToString::to_string).collect(),
     })

@@ -486,7 +486,7 @@ fn describe_pods(state: &ClusterState, obs: &Observations) -> Vec<v1::PodStatus>
             namespace: pod.namespace.clone(),
             service: service.0.clone(),
             app: pod.app.clone(),
-            instance_id: pod.node.as_ref().map_or(String::new(), ToString::to_string),
+            instance: pod.node.as_ref().map(ToString::to_string),
             healthy: health::is_pod_healthy(state, pod),
             message: pod.message.clone(),
         })

@@ -20,13 +20,13 @@ pub async fn list(leader: &Leader, compute: &Compute) -> Result<v1::KeptVolumes,
     volumes.sort_by_key(|(listed, _)| listed.created_unix_ms);
 
     let volumes = volumes.into_iter().map(|(listed, usage)| v1::KeptVolume {
-        in_use: describe_use(&listed.slot, usage).unwrap_or_default(),
-        volume_id: listed.volume.id,
+        in_use: describe_use(&listed.slot, usage),
+        volume: listed.volume.id,
         slot: listed.slot,
         zone: listed.zone,
         size_gib: listed.size_gib,
         created_unix_ms: listed.created_unix_ms,
-        attached_to: listed.volume.attached_to.unwrap_or_default(),
+        attached_to: listed.volume.attached_to,
     });
     Ok(v1::KeptVolumes { volumes: volumes.collect() })
 }

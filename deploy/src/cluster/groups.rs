@@ -4,7 +4,7 @@
 use serde::Serialize;
 use serde_json::{Map, Value};
 use vp_cluster::{GateReason, Launch};
-use vp_proto::v1::{self, ResizePhase};
+use vp_proto::v1::{self, Demand, ResizePhase};
 
 #[derive(Debug, Clone, Serialize)]
 pub struct Group {
@@ -29,14 +29,6 @@ pub struct Group {
 }
 
 #[derive(Debug, Clone, Serialize)]
-pub struct Demand {
-    pub work_s: u64,
-    pub tasks: u32,
-    pub cores: u32,
-    pub wanted: u32,
-}
-
-#[derive(Debug, Clone, Serialize)]
 pub struct Resize {
     pub from: Launch,
     pub to: Launch,
@@ -58,8 +50,6 @@ pub enum Phase {
 
 impl From<v1::GroupStatus> for Group {
     fn from(raw: v1::GroupStatus) -> Self {
-        let demand =
-            |v1::Demand { work_s, tasks, cores, wanted }| Demand { work_s, tasks, cores, wanted };
         Self {
             name: raw.name,
             instance_type: raw.instance_type,
@@ -70,7 +60,7 @@ impl From<v1::GroupStatus> for Group {
             booting: raw.booting,
             unhealthy: raw.unhealthy,
             leaving: raw.leaving,
-            demand: raw.demand.map(demand),
+            demand: raw.demand,
             signal_age_ms: raw.signal_age_ms,
             resize: raw.resize.map(Resize::from),
             gates: raw.gates.into_iter().map(Gate::from).collect(),

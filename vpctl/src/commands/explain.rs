@@ -4,13 +4,13 @@ use serde_json::json;
 use vp_common::clock::moment;
 use vp_deploy::cluster::groups::Gate;
 use vp_deploy::cluster::{Client, Cluster};
-use vp_proto::v1::{ExplainGroupRequest, ExplainRequest, SlotRef};
+use vp_proto::v1::{ExplainGroupRequest, ExplainRequest, LastExit, PodStatus, SlotRef};
 
 use super::events;
 use crate::arguments::GROUPS;
 use crate::failure::{Exit, Failure};
 use crate::terminal::{Screen, Style};
-use crate::view::model::{Event, Explanation, GroupExplanation, LastExit, Plan, Pod};
+use crate::view::model::{Event, Explanation, GroupExplanation, Plan};
 use crate::view::table::Table;
 use crate::view::{self, groups, render_lines, status};
 
@@ -53,7 +53,7 @@ pub async fn explain(cluster: &Cluster, screen: &Screen, name: &str) -> Exit {
     };
 
     let pods = find_pods(cluster, name).await;
-    let Some(Pod { name, namespace, .. }) = pods.iter().min_by_key(|pod| pod.healthy) else {
+    let Some(PodStatus { name, namespace, .. }) = pods.iter().min_by_key(|pod| pod.healthy) else {
         return Err(slot_error);
     };
     let text = format!(
@@ -101,7 +101,7 @@ async fn explain_slot(cluster: &Cluster, screen: &Screen, name: &str) -> Exit {
 /// If a command for slots refused `name` and pods have that name, explains what to use instead.
 pub async fn add_pod_advice(cluster: &Cluster, name: &str, result: Exit) -> Exit {
     if matches!(result, Err(Failure::Usage(_) | Failure::Refused(_)))
-        && let Some(Pod { namespace, app, .. }) = find_pods(cluster, name).await.first()
+        && let Some(PodStatus { namespace, app, .. }) = find_pods(cluster, name).await.first()
     {
         let advice = format!(
             "`kubectl --namespace {namespace} logs deployment/{app}` shows its log; \
@@ -114,8 +114,8 @@ pub async fn add_pod_advice(cluster: &Cluster, name: &str, result: Exit) -> Exit
 
 /// Finds pods by their own name, their deployment or their service. It finds none if no coordinator
 /// responds.
-async fn find_pods(cluster: &Cluster, name: &str) -> Vec<Pod> {
-    let pods = cluster.status().await.unwrap_or_default().pods.into_iter().map(Pod::from);
+async fn find_pods(cluster: &Cluster, name: &str) -> Vec<PodStatus> {
+    let pods = cluster.status().await.unwrap_or_default().pods.into_iter();
     pods.filter(|pod| [&*pod.service, &pod.app, &pod.name].contains(&name)).collect()
 }
 
@@ -169,9 +169,9 @@ mod tests {
 
     #[test]
     fn the_last_exit_is_printed_with_the_log_lines_before_it() {
-        let last_exit = Some(v1::LastExit {
+        let last_exit = Some(LastExit {
             unix_ms: 1_795_464_904_123,
-            instance_id: "i-1".to_owned(),
+            instance: "i-1".to_owned(),
             end: "exited with code 1".to_owned(),
             log: vec!["one".to_owned(), "two".to_owned()],
         });

@@ -2,10 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use serde::Serialize;
 use vp_common::clock::moment;
 use vp_deploy::cluster::{Client, Cluster};
-use vp_proto::v1::{self, DeleteVolumeRequest, ListVolumesRequest};
+use vp_proto::v1::{DeleteVolumeRequest, KeptVolume, ListVolumesRequest};
 
 use crate::arguments::VolumesCommand;
 use crate::failure::{Exit, Failure};
@@ -15,37 +14,11 @@ use crate::view::{self, table::Table};
 const DETACH_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// An element of the JSON output of both subcommands.
-#[derive(Serialize)]
-struct KeptVolume {
-    volume: String,
-    slot: String,
-    zone: String,
-    size_gib: u32,
-    created_unix_ms: u64,
-    attached_to: Option<String>,
-    in_use: Option<String>,
-}
-
-impl From<v1::KeptVolume> for KeptVolume {
-    fn from(raw: v1::KeptVolume) -> Self {
-        Self {
-            volume: raw.volume_id,
-            slot: raw.slot,
-            zone: raw.zone,
-            size_gib: raw.size_gib,
-            created_unix_ms: raw.created_unix_ms,
-            attached_to: Some(raw.attached_to).filter(|instance| !instance.is_empty()),
-            in_use: Some(raw.in_use).filter(|reason| !reason.is_empty()),
-        }
-    }
-}
-
 /// Lists the kept volumes, or deletes some. If one of those is in use, it deletes none.
 pub async fn run(cluster: &Cluster, screen: &Screen, command: VolumesCommand) -> Exit {
     let listed =
         cluster.call_leader("volumes list", Client::list_volumes, ListVolumesRequest {}).await?;
-    let mut volumes: Vec<_> = listed.volumes.into_iter().map(KeptVolume::from).collect();
+    let mut volumes = listed.volumes;
     let VolumesCommand::Delete { ids, yes } = command else {
         return view::show(screen, &volumes, &render(&volumes, screen));
     };

@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 use vp_cluster::EventKind;
 use vp_deploy::cluster::groups::{Gate, Group, format_fields};
-use vp_proto::v1::{self, Health};
+use vp_proto::v1::{self, Health, LastExit, PodStatus};
 
 use crate::failure::{EXIT_DEGRADED, EXIT_NO_TOLERANCE, EXIT_QUORUM_LOST};
 
@@ -28,7 +28,7 @@ pub struct Status {
     pub nodes: Vec<Node>,
     pub services: Vec<Service>,
     pub slots: Vec<Slot>,
-    pub pods: Vec<Pod>,
+    pub pods: Vec<PodStatus>,
     pub moves: Vec<String>,
     pub alarms: Vec<String>,
     /// The id of the coordinator that responded.
@@ -83,19 +83,6 @@ pub struct Node {
     pub slots: Vec<String>,
     /// The `app` of each of its pods.
     pub pods: Vec<String>,
-}
-
-/// A pod of a service that runs on Kubernetes.
-#[derive(Debug, Clone, Serialize)]
-pub struct Pod {
-    pub name: String,
-    pub namespace: String,
-    pub service: String,
-    /// Its deployment, for example `redis-1`.
-    pub app: String,
-    pub instance: Option<String>,
-    pub healthy: bool,
-    pub message: String,
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -173,15 +160,6 @@ pub struct Explanation {
     pub last_exit: Option<LastExit>,
 }
 
-#[derive(Debug, Clone, Serialize)]
-pub struct LastExit {
-    pub unix_ms: u64,
-    pub instance: String,
-    /// How the process ended, for people. The event `slot_exited` has it as a field.
-    pub end: String,
-    pub log: Vec<String>,
-}
-
 fn non_empty(text: String) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }
@@ -230,7 +208,7 @@ impl From<v1::ClusterStatus> for Status {
                 .map(|service| Service::from_status(service, has_reports))
                 .collect(),
             slots: convert_all(raw.slots),
-            pods: convert_all(raw.pods),
+            pods: raw.pods,
             moves: raw.moves,
             alarms: raw.alarms,
             answered_by: (raw.answered_by != 0).then_some(raw.answered_by),
@@ -304,13 +282,6 @@ impl From<v1::NodeStatus> for Node {
             slots,
             pods: Vec::new(),
         }
-    }
-}
-
-impl From<v1::PodStatus> for Pod {
-    fn from(raw: v1::PodStatus) -> Self {
-        let v1::PodStatus { name, namespace, service, app, instance_id, healthy, message } = raw;
-        Self { name, namespace, service, app, instance: non_empty(instance_id), healthy, message }
     }
 }
 
@@ -410,10 +381,7 @@ impl From<v1::Explanation> for Explanation {
             sentences: raw.sentences,
             gates: convert_all(raw.gates),
             history: convert_all(raw.history),
-            last_exit: raw.last_exit.map(|exit| {
-                let v1::LastExit { unix_ms, instance_id: instance, end, log } = exit;
-                LastExit { unix_ms, instance, end, log }
-            }),
+            last_exit: raw.last_exit,
         }
     }
 }

@@ -78,7 +78,7 @@ fn region(workers: usize, lost: &[usize]) -> v1::ClusterStatus {
             name: format!("{app}-6d4b75cb6d-x7k2{position}"),
             service: service.to_owned(),
             app: (*app).to_owned(),
-            instance_id: instance(*position),
+            instance: Some(instance(*position)),
             healthy: !lost.contains(position),
             ..Default::default()
         }));

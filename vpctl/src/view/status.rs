@@ -1,7 +1,9 @@
 //! Renders the full status, and the tables for `nodes` and `roles`. `overview.rs` has the short
 //! forms.
 
-use super::model::{Coordinator, Node, Pod, Service, Slot, Status};
+use vp_proto::v1::PodStatus;
+
+use super::model::{Coordinator, Node, Service, Slot, Status};
 use super::table::{Cell, Table};
 use super::units::{format_duration, format_size};
 use super::{groups, render_lines};
@@ -274,7 +276,7 @@ pub fn render_slots(slots: &[Slot], screen: &Screen, wide: bool) -> String {
         .render(screen)
 }
 
-pub fn render_pods(pods: &[Pod], screen: &Screen) -> String {
+pub fn render_pods(pods: &[PodStatus], screen: &Screen) -> String {
     Table::indented(pods)
         .column("POD", |pod| &pod.name)
         .column("STATE", |pod| {
