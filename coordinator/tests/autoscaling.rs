@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
-use vp_aws::autoscaling::{AutoScalingGroup, GroupInstance, GroupLifecycle};
+use vp_aws::autoscaling::{AutoScalingGroup, GroupInstance, InstanceLifecycle};
 use vp_cluster::{
     ClusterState, Group, GroupSpec, GroupState, Launch, Leave, Lifecycle, NodeId,
     ObservedAutoScalingGroup, Resize, ResizeStatus,
@@ -40,7 +40,7 @@ fn workers(leaver: bool) -> ClusterState {
 fn describe(name: &str, desired: u32, max_size: u32, instances: &[&str]) -> AutoScalingGroup {
     let in_service = |id: &&str| GroupInstance {
         id: (*id).to_owned(),
-        lifecycle: GroupLifecycle::InService,
+        lifecycle: InstanceLifecycle::InService,
         protected: true,
     };
     let instances = instances.iter().map(in_service).collect();
@@ -81,7 +81,7 @@ impl Test {
     }
 
     /// Adds `i-2` to the Auto Scaling group, and returns whether its agent gets a session.
-    async fn try_join(&mut self, lifecycle: GroupLifecycle) -> bool {
+    async fn try_join(&mut self, lifecycle: InstanceLifecycle) -> bool {
         let listed = GroupInstance { id: "i-2".to_owned(), lifecycle, protected: true };
         self.region.groups.lock().unwrap()[0].instances.push(listed);
         self.round(1000).await;
@@ -145,7 +145,7 @@ async fn a_failed_call_stops_the_later_ones_and_is_repeated_after_growing_pauses
 #[tokio::test]
 async fn an_instance_whose_termination_has_begun_does_not_become_a_node() {
     for (lifecycle, joins) in
-        [(GroupLifecycle::InService, true), (GroupLifecycle::TerminatingWait, false)]
+        [(InstanceLifecycle::InService, true), (InstanceLifecycle::TerminatingWait, false)]
     {
         let mut test = Test::start(workers(false)).await;
         assert_eq!(test.try_join(lifecycle).await, joins);
@@ -169,7 +169,7 @@ async fn an_instance_that_a_resize_has_overtaken_does_not_become_a_node() {
         // Without a confirmed termination, the leader still sees the instance as in service.
         *test.region.denied.lock().unwrap() = Some("terminate");
 
-        assert_eq!(test.try_join(GroupLifecycle::InService).await, joins, "{image}");
+        assert_eq!(test.try_join(InstanceLifecycle::InService).await, joins, "{image}");
         test.coordinator.stop().await;
     }
 }

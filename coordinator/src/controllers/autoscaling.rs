@@ -4,10 +4,7 @@
 use std::{cmp::Ordering, collections::BTreeMap, sync::Arc, time::Duration};
 
 use tracing::{info, warn};
-use vp_aws::{
-    autoscaling::{AutoScalingGroup, GroupLifecycle},
-    error::CloudError,
-};
+use vp_aws::{autoscaling::AutoScalingGroup, error::CloudError};
 use vp_cluster::{
     ClusterState, Group, InstanceLifecycle, Launch, NodeId, ObservedAutoScalingGroup,
     ObservedInstance, Zone,
@@ -352,12 +349,7 @@ fn translate(
     let instances = description.instances.iter().map(|instance| {
         let id = NodeId(instance.id.clone());
         let launch = before.and_then(|before| before.instances.get(&id)?.launch.clone());
-        let lifecycle = match instance.lifecycle {
-            GroupLifecycle::Pending => InstanceLifecycle::Pending,
-            GroupLifecycle::InService => InstanceLifecycle::InService,
-            GroupLifecycle::TerminatingWait => InstanceLifecycle::TerminatingWait,
-            GroupLifecycle::Terminating => InstanceLifecycle::Terminating,
-        };
+        let lifecycle = instance.lifecycle;
         (id, ObservedInstance { lifecycle, protected: instance.protected, launch })
     });
 

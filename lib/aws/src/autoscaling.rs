@@ -3,6 +3,7 @@
 use aws_config::SdkConfig;
 use aws_sdk_autoscaling::Client;
 use aws_sdk_autoscaling::types::{self, Activity, ScalingActivityStatusCode};
+pub use vp_cluster::InstanceLifecycle;
 
 use crate::error::{CloudError, translate};
 
@@ -33,29 +34,18 @@ pub struct AutoScalingGroup {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupInstance {
     pub id: String,
-    pub lifecycle: GroupLifecycle,
+    pub lifecycle: InstanceLifecycle,
     /// Whether it is protected from scale-in.
     pub protected: bool,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum GroupLifecycle {
-    Pending,
-    InService,
-    /// The termination waits for the lifecycle hook.
-    TerminatingWait,
-    Terminating,
-}
-
-impl GroupLifecycle {
-    /// An instance in any other state, such as `Standby`, still runs: it counts as in service.
-    fn read(state: &str) -> Self {
-        match state {
-            "Terminating:Wait" => Self::TerminatingWait,
-            _ if state.starts_with("Terminat") => Self::Terminating,
-            _ if state.starts_with("Pending") => Self::Pending,
-            _ => Self::InService,
-        }
+/// An instance in any other state, such as `Standby`, still runs: it counts as in service.
+fn read_lifecycle(state: &str) -> InstanceLifecycle {
+    match state {
+        "Terminating:Wait" => InstanceLifecycle::TerminatingWait,
+        _ if state.starts_with("Terminat") => InstanceLifecycle::Terminating,
+        _ if state.starts_with("Pending") => InstanceLifecycle::Pending,
+        _ => InstanceLifecycle::InService,
     }
 }
 
@@ -193,7 +183,7 @@ fn read_group(raw: &types::AutoScalingGroup) -> Option<AutoScalingGroup> {
     let instance = |raw: &types::Instance| {
         Some(GroupInstance {
             id: raw.instance_id()?.to_owned(),
-            lifecycle: GroupLifecycle::read(raw.lifecycle_state().map_or("", |s| s.as_str())),
+            lifecycle: read_lifecycle(raw.lifecycle_state().map_or("", |s| s.as_str())),
             protected: raw.protected_from_scale_in().unwrap_or(false),
         })
     };
@@ -250,11 +240,11 @@ mod tests {
 
     #[test]
     fn only_a_termination_that_waits_can_be_completed() {
-        let read = GroupLifecycle::read;
-        assert_eq!(read("Terminating:Wait"), GroupLifecycle::TerminatingWait);
-        assert_eq!(read("Terminating:Proceed"), GroupLifecycle::Terminating);
-        assert_eq!(read("Terminated"), GroupLifecycle::Terminating);
-        assert_eq!(read("Pending:Wait"), GroupLifecycle::Pending);
-        assert_eq!(read("Standby"), GroupLifecycle::InService);
+        let read = read_lifecycle;
+        assert_eq!(read("Terminating:Wait"), InstanceLifecycle::TerminatingWait);
+        assert_eq!(read("Terminating:Proceed"), InstanceLifecycle::Terminating);
+        assert_eq!(read("Terminated"), InstanceLifecycle::Terminating);
+        assert_eq!(read("Pending:Wait"), InstanceLifecycle::Pending);
+        assert_eq!(read("Standby"), InstanceLifecycle::InService);
     }
 }

@@ -4,7 +4,7 @@
 //! Queues get the format of AWS: form-encoded keys, tags without quotes, a growing sequencer.
 
 use serde_json::{Value, json};
-use vp_common::clock::moment;
+use vp_common::clock::rfc3339;
 
 /// One version of an object.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,7 +39,7 @@ impl Created {
                 "eventVersion": "2.1",
                 "eventSource": "aws:s3",
                 "awsRegion": region,
-                "eventTime": moment(self.at_unix_ms).replace(' ', "T") + "Z",
+                "eventTime": rfc3339(self.at_unix_ms),
                 "eventName": format!("ObjectCreated:{}", self.how),
                 "userIdentity": {"principalId": "vp"},
                 "requestParameters": {"sourceIPAddress": "127.0.0.1"},

@@ -1,7 +1,7 @@
 //! The node groups of a region, through the clients that the leader and vpctl use.
 
 use vp_aws::Session;
-use vp_aws::autoscaling::{GroupLifecycle, Groups};
+use vp_aws::autoscaling::{Groups, InstanceLifecycle};
 use vp_aws::ec2::Launch;
 use vp_deploy::ClusterStack;
 use vp_localcloud::region::Region;
@@ -31,9 +31,9 @@ async fn slow_a_node_leaves_through_the_hook_and_a_second_up_keeps_the_size() {
 
     groups.protect(name, std::slice::from_ref(&node.id)).await.unwrap();
     groups.set_capacity(name, 0, 1).await.unwrap();
-    assert_eq!(first().await.instances[0].lifecycle, GroupLifecycle::InService);
+    assert_eq!(first().await.instances[0].lifecycle, InstanceLifecycle::InService);
     groups.terminate_in_group(&node.id).await.unwrap();
-    assert_eq!(first().await.instances[0].lifecycle, GroupLifecycle::TerminatingWait);
+    assert_eq!(first().await.instances[0].lifecycle, InstanceLifecycle::TerminatingWait);
     assert_eq!(fixture.state_of(&node.id).await, "running");
     for _ in 0..2 {
         groups.complete_termination(name, &node.id).await.unwrap();

@@ -7,7 +7,6 @@ use aws_sdk_s3::{
     primitives::{ByteStream, Length},
     types::{CompletedMultipartUpload, CompletedPart},
 };
-use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 
 use super::{ObjectStore, StoreError, classify, percent_encoded, unix_ms, unquoted};
@@ -143,7 +142,7 @@ impl ObjectStore {
             let body =
                 ByteStream::read_from().path(path).offset(offset).length(Length::Exact(length));
             let body = body.build().await.map_err(|error| StoreError::file(path, error))?;
-            let etag = self.send_part(bucket, key, upload_id, index, body).await?;
+            let etag = self.put_part(bucket, key, upload_id, index, body).await?;
             Ok::<_, StoreError>(((index, etag), length))
         };
         let indexes = futures::stream::iter(0..size.div_ceil(part_bytes));
@@ -175,17 +174,6 @@ impl ObjectStore {
 
     /// Uploads the part with this index, from 0. Returns its ETag.
     pub async fn put_part(
-        &self,
-        bucket: &str,
-        key: &str,
-        upload_id: &str,
-        index: u64,
-        body: Bytes,
-    ) -> Result<String, StoreError> {
-        self.send_part(bucket, key, upload_id, index, body.into()).await
-    }
-
-    async fn send_part(
         &self,
         bucket: &str,
         key: &str,

@@ -82,7 +82,7 @@ impl Store for S3Store {
         index: u64,
         body: Bytes,
     ) -> Result<String, Failure> {
-        self.client.put_part(&self.bucket, key, id, index, body).await.map_err(classify)
+        self.client.put_part(&self.bucket, key, id, index, body.into()).await.map_err(classify)
     }
 
     async fn complete_multipart(

@@ -2,7 +2,7 @@
 //! unprotected ones beyond it. A termination waits for the lifecycle hook.
 
 use vp_aws::{
-    autoscaling::{AutoScalingGroup, GroupInstance, GroupLifecycle},
+    autoscaling::{AutoScalingGroup, GroupInstance, InstanceLifecycle},
     ec2::InstanceState,
     error::CloudError,
 };
@@ -52,15 +52,15 @@ pub fn of_spec(spec: &Spec) -> Vec<(String, AutoScaling)> {
 
 impl Host {
     /// Its state in its group at a time. None: the group does not list it.
-    fn lifecycle(&self, at: Time) -> Option<GroupLifecycle> {
+    fn lifecycle(&self, at: Time) -> Option<InstanceLifecycle> {
         match self.state_at(at)? {
             InstanceState::Terminated => None,
-            InstanceState::ShuttingDown => Some(GroupLifecycle::Terminating),
+            InstanceState::ShuttingDown => Some(InstanceLifecycle::Terminating),
             _ if self.hook_since.is_some_and(|since| since <= at) => {
-                Some(GroupLifecycle::TerminatingWait)
+                Some(InstanceLifecycle::TerminatingWait)
             }
-            InstanceState::Pending => Some(GroupLifecycle::Pending),
-            _ => Some(GroupLifecycle::InService),
+            InstanceState::Pending => Some(InstanceLifecycle::Pending),
+            _ => Some(InstanceLifecycle::InService),
         }
     }
 
