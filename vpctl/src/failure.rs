@@ -89,8 +89,7 @@ impl Failure {
 
     /// Creates an error for an unknown name. `list_command` lists the existing ones.
     pub fn missing(what: &str, name: impl Display, list_command: &str) -> Self {
-        let advice = format!("`{list_command}` lists the existing ones");
-        Self::with_advice(format!("{what} {name} does not exist"), advice)
+        vp_store::Error::missing(what, name, list_command).into()
     }
 
     pub fn malformed(what: impl Into<String>, reason: impl ToString) -> Self {

@@ -394,6 +394,7 @@ pub mod tests {
         let streams = &fixture.access.streams;
         fixture.put(web_keys::SETTINGS, json!("damaged")).await;
         assert!(streams.read_limits().await.unwrap_err().to_string().contains(web_keys::SETTINGS));
+        assert_eq!(streams.read_running_limits().await.unwrap().quota_gb, 100);
 
         for settings in [json!({"limits": {"quota_gb": 1}}), json!("damaged")] {
             fixture.put(web_keys::SETTINGS, settings).await;

@@ -43,7 +43,7 @@ impl Quota {
         let mut watch = QuotaWatch::default();
         watch.task.spawn(async move {
             loop {
-                match Box::pin(quota.check(&stream)).await {
+                match Box::pin(quota.check_running(&stream)).await {
                     Ok(Some(limit)) => return limit,
                     Ok(None) => {}
                     Err(error) => tracing::warn!(%stream, %error, "quota not checked"),
@@ -60,10 +60,11 @@ impl Quota {
     /// S3 is unavailable, or a damaged record leaves the limits unknown.
     pub async fn check(&self, stream: &StreamPath) -> Result<Option<Limit>, StoreError> {
         let limits = self.streams.read_limits().await?;
-        let verdict = check_broadcast(&self.store, &self.streams.web, stream, &limits).await?;
-        for error in verdict.damaged {
-            tracing::warn!(%stream, %error, "damaged record not counted");
-        }
-        Ok(verdict.reached_limit)
+        check_broadcast(&self.store, &self.streams.web, stream, &limits).await
+    }
+
+    async fn check_running(&self, stream: &StreamPath) -> Result<Option<Limit>, StoreError> {
+        let limits = self.streams.read_running_limits().await?;
+        check_broadcast(&self.store, &self.streams.web, stream, &limits).await
     }
 }

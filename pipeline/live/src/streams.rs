@@ -46,6 +46,14 @@ impl Streams {
         }
     }
 
+    /// A running broadcast must neither stall nor be unlimited, so its last resort is the defaults.
+    pub async fn read_running_limits(&self) -> Result<UserLimits, StoreError> {
+        match self.read_limits().await {
+            Err(StoreError::Malformed { .. }) => Ok(UserLimits::default()),
+            limits => limits,
+        }
+    }
+
     /// Replaces the stream's notice. A failure is only logged, because nothing depends on a notice.
     pub async fn notify(&self, stream: &StreamPath, notice: &Notice) {
         let text = notice.to_string();

@@ -132,13 +132,27 @@ def test_wiped_accounts_return_without_revoked_or_planted_credentials(operator, 
 
 def test_a_restore_keeps_the_address_of_live_ingest_and_reports_damaged_records(operator):
     operator.write("cluster/web/users/bob.json", {"epoch": "damaged"})
+    operator.write("cluster/web/identities/1.json", {})
+    operator.write("cluster/web/streams/ada/1", {"name": "x" * 5_000_000})
     operator.note_time()
+    operator.write("cluster/web/identities/1.json", {"user": "ada"})
+    operator.write("cluster/web/users/ada.json", {"removed": {}, "epoch": "damaged"})
     ingest = {"rtmp": "rtmp://host:1935", "srt": "srt://host:8890"}
     operator.write("cluster/web/live-ingest.json", ingest)
 
-    assert "web/users/bob.json is damaged" in operator.run(RESTORE)
+    output = operator.run(RESTORE)
+    for key in ["users/bob.json", "identities/1.json", "streams/ada/1"]:
+        assert f"web/{key} is damaged" in output
+    assert re.search(r"ada.json +UNDOES: .*removed", output)
     assert operator.read("cluster/web/live-ingest.json") == ingest
     assert operator.read("cluster/web/users/bob.json").keys() == {"removed", "epoch"}
+
+
+def test_damaged_settings_are_not_restored(operator):
+    operator.write("cluster/web/settings.json", {"limits": "damaged"})
+    operator.note_time()
+    operator.write("cluster/web/settings.json", {})
+    assert "already damaged" in operator.run(PREVIEW, code=1)
 
 
 def test_wiped_videos_return_and_overwritten_ones_only_on_request(operator, intruder):

@@ -7,11 +7,9 @@ use std::{fs, io};
 
 use anyhow::Context;
 use tokio::sync::mpsc::{UnboundedReceiver, error::TryRecvError};
-use vp_aws::s3::StoreError;
 use vp_media::BadVideo;
 use vp_media::live::{Recording, Timeline, is_first_of_run};
 use vp_media::model::losses::Loss;
-use vp_store::web::settings::MAX_BROADCAST_HOURS;
 use vp_store::web::streams::StreamPath;
 use vp_transcode::Failure;
 
@@ -227,17 +225,13 @@ impl Channel {
     }
 
     async fn check_stream(&mut self) -> anyhow::Result<Event> {
-        let max_hours = match self.services.streams.read_limits().await {
-            // An error would keep a running broadcast from storing its segments.
-            Err(StoreError::Malformed { .. }) => MAX_BROADCAST_HOURS,
-            limits => limits?.broadcast_hours,
-        };
+        let limits = self.services.streams.read_running_limits().await?;
         let record = self.services.streams.read(&self.stream).await?;
         Ok(Event::StreamChecked(StreamCheck {
             key_sha256: record.map(|record| record.key_sha256),
             reached_limit: self.broadcast.as_mut().and_then(|broadcast| broadcast.quota.poll()),
             duration_s: self.broadcast.as_ref().map_or(0.0, Broadcast::duration_s),
-            max_duration_s: 3600.0 * max_hours,
+            max_duration_s: 3600.0 * limits.broadcast_hours,
         }))
     }
 

@@ -6,14 +6,18 @@
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
+use serde::de::IgnoredAny;
 use vp_aws::s3::StoreError;
 use vp_aws::s3::versions::{History, Version};
 use vp_common::clock::unix_ms;
 use vp_jobs::keys::SHARED;
 
 use super::change::{Action, CONCURRENT_REQUESTS, Change, Request, already_damaged, format_time};
-use crate::web::keys::{LIVE_INGEST, PREFIX, SETTINGS, STREAMS, is_credential, parse_user};
-use crate::web::{WebStore, settings::WebSettings, streams::Stream, tokens::Grant, users::User};
+use crate::web::keys::{
+    IDENTITIES, LIVE_INGEST, PREFIX, SETTINGS, STREAMS, is_credential, parse_user,
+};
+use crate::web::users::{Identity, User};
+use crate::web::{WebStore, settings::WebSettings, streams::Stream, tokens::Grant};
 use crate::{Damaged, Error, Listing};
 
 type Differs = fn(&User, &User) -> bool;
@@ -105,16 +109,17 @@ impl Planner<'_> {
             return Ok((Change { request: put(tombstone), ..change }, None));
         };
 
-        let json = self.read(version).await?.ok_or_else(|| already_damaged(version))?;
+        let json = self.read(version).await?;
         let reason = match self.renew(history, &json, &mut change).await {
             Err(StoreError::Malformed { reason, .. }) => reason,
             body => return Ok((Change { request: put(body?), ..change }, None)),
         };
 
         if key == SETTINGS {
-            // Without the file, the defaults would apply.
-            change.request = put(json.into());
-        } else if parse_user(key).is_some_and(|name| name != SHARED) {
+            // The present file may be an intruder's, and without one the defaults would apply.
+            return Err(already_damaged(version));
+        }
+        if parse_user(key).is_some_and(|name| name != SHARED) {
             change.action = Action::RemoveUser;
             change.request = put(tombstone);
         } else {
@@ -149,6 +154,10 @@ impl Planner<'_> {
         if key == SETTINGS {
             WebSettings::parse(json).map_err(|reason| self.web.malformed(key, reason))?;
         }
+        if key.starts_with(IDENTITIES) {
+            serde_json::from_slice::<Identity>(json).map_err(malformed)?;
+        }
+        serde_json::from_slice::<IgnoredAny>(json).map_err(malformed)?;
         Ok(json.to_vec())
     }
 
@@ -165,25 +174,25 @@ impl Planner<'_> {
         }
 
         let mut unchanged = REPORTED_FIELDS.to_vec();
-        for version in later_versions {
+        for version in later_versions.iter().filter(|version| !version.is_delete_marker()) {
             let json = match self.read(version).await {
                 // An intruder can write a version that nobody can read, for example into Glacier.
                 Err(StoreError::Denied { .. } | StoreError::Refused { .. }) => return Ok(undone),
-                json => json?.unwrap_or_default(),
+                json => json?,
             };
-            let Ok(later) = serde_json::from_slice(&json) else { continue };
+            let Ok(later) = serde_json::from_slice(&json) else { return Ok(undone) };
             unchanged.retain(|(_, differs)| !differs(restored, &later));
         }
         undone.retain(|field| unchanged.iter().all(|(name, _)| name != field));
         Ok(undone)
     }
 
-    /// Returns `None` for a delete marker, and for an object that is too large for a record.
-    async fn read(&self, version: &Version) -> Result<Option<Bytes>, StoreError> {
-        if version.is_delete_marker() || version.size_bytes > MAX_RECORD_BYTES {
-            return Ok(None);
+    /// An object that is too large for a record reads as empty, and so counts as damaged.
+    async fn read(&self, version: &Version) -> Result<Bytes, StoreError> {
+        if version.size_bytes > MAX_RECORD_BYTES {
+            return Ok(Bytes::new());
         }
-        self.web.objects.get_version(&self.web.bucket, version).await.map(Some)
+        self.web.objects.get_version(&self.web.bucket, version).await
     }
 }
 

@@ -25,6 +25,7 @@ vp_jobs::define_keys! {
 
 pub const PREFIX: &str = "web/";
 pub const USERS: &str = "web/users/";
+pub const IDENTITIES: &str = "web/identities/";
 pub const STREAMS: &str = "web/streams/";
 pub const SETTINGS: &str = "web/settings.json";
 pub const LIVE_INGEST: &str = "web/live-ingest.json";

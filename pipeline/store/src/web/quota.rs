@@ -15,7 +15,7 @@ use super::WebStore;
 use super::settings::{GIGABYTE, UserLimits};
 use super::streams::StreamPath;
 use super::users::User;
-use crate::{Damaged, Listing, Store};
+use crate::Store;
 
 /// An owner's unfinished uploads.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
@@ -53,14 +53,6 @@ pub enum Limit {
     OpenJobs,
 }
 
-/// The result of [`check_broadcast`].
-#[derive(Debug)]
-pub struct Verdict {
-    pub reached_limit: Option<Limit>,
-    /// These records could not be counted.
-    pub damaged: Vec<Damaged>,
-}
-
 /// Returns `None` if the user may store any amount.
 fn find_quota_bytes(user: &User, limits: &UserLimits) -> Option<u64> {
     let default_bytes = u64::from(limits.quota_gb) * GIGABYTE;
@@ -83,7 +75,7 @@ pub async fn check_broadcast(
     web: &WebStore,
     stream: &StreamPath,
     limits: &UserLimits,
-) -> Result<Verdict, StoreError> {
+) -> Result<Option<Limit>, StoreError> {
     let user = web.read_user(&stream.owner).await?.unwrap_or_default();
 
     // Uploads are read before jobs, so that one that becomes a job meanwhile is not missed.
@@ -93,20 +85,19 @@ pub async fn check_broadcast(
     let open_jobs = select_open(store, &jobs).await?;
     let broadcasts = find_broadcasts(store, &open_jobs).await?;
 
-    let mut bytes: u64 = uploads.records.iter().map(|upload| upload.bytes).sum();
+    let mut bytes: u64 = uploads.iter().map(|upload| upload.bytes).sum();
     bytes += jobs.iter().chain(&outputs).map(|size| size.bytes).sum::<u64>();
     // Listing segments is the expensive part, so it happens only if it decides the matter.
     if find_quota_bytes(&user, limits).is_some_and(|quota_bytes| bytes < quota_bytes) {
-        bytes += measure_segments(store, &broadcasts.records).await?;
+        bytes += measure_segments(store, &broadcasts).await?;
     }
 
     // Unfinished uploads count, because they become jobs without another check. This stream's own
     // broadcast does not, so that it can continue.
-    let is_on_air = broadcasts.records.iter().any(|broadcast| broadcast.stream_id == stream.id);
-    let other_jobs = uploads.records.len() + open_jobs.len() - usize::from(is_on_air);
+    let is_on_air = broadcasts.iter().any(|broadcast| broadcast.stream_id == stream.id);
+    let other_jobs = uploads.len() + open_jobs.len() - usize::from(is_on_air);
 
-    let reached_limit = find_reached_limit(&user, limits, bytes, other_jobs);
-    Ok(Verdict { reached_limit, damaged: [uploads.damaged, broadcasts.damaged].concat() })
+    Ok(find_reached_limit(&user, limits, bytes, other_jobs))
 }
 
 /// The size of a job's upload or outputs, as the key of a marker gives it.
@@ -124,17 +115,17 @@ async fn list_unfinished_uploads(
     store: &Store,
     web: &WebStore,
     owner: &str,
-) -> Result<Listing<Reservation>, StoreError> {
-    let mut unfinished = Listing::default();
-    let record = unfinished.skip_damaged(web.read(&super::keys::reservations(owner)).await)?;
+) -> Result<Vec<Reservation>, StoreError> {
+    let record = web.objects.read_intact(&web.bucket, &super::keys::reservations(owner)).await?;
     let Reservations { mut reservations, .. } = record.unwrap_or_default();
     reservations.retain(|reservation| reservation.expires_unix_ms > unix_ms());
 
+    let mut unfinished = Vec::new();
     for reservation in reservations {
         match store.objects.head(&store.uploads, &reservation.key).await {
             // The upload is complete, so it counts as a job.
             Ok(_) => {}
-            Err(StoreError::NotFound { .. }) => unfinished.records.push(reservation),
+            Err(StoreError::NotFound { .. }) => unfinished.push(reservation),
             Err(error) => return Err(error),
         }
     }
@@ -153,19 +144,16 @@ async fn select_open<'a>(
 async fn find_broadcasts(
     store: &Store,
     open_jobs: &[&JobSize],
-) -> Result<Listing<OpenBroadcast>, StoreError> {
-    let mut broadcasts = Listing::default();
+) -> Result<Vec<OpenBroadcast>, StoreError> {
+    let mut broadcasts = Vec::new();
     for JobSize { job, bytes } in open_jobs {
         // Only an upload has a size, so most records need not be read.
         if *bytes > 0 {
             continue;
         }
-        let record = store.objects.read(&store.results, &keys::submitted(job)).await;
-        let record = broadcasts.skip_damaged(record)?;
+        let record = store.objects.read_intact(&store.results, &keys::submitted(job)).await?;
         if let Some(Submitted { input: JobInput::Broadcast(broadcast), .. }) = record {
-            broadcasts
-                .records
-                .push(OpenBroadcast { job: job.clone(), stream_id: broadcast.stream });
+            broadcasts.push(OpenBroadcast { job: job.clone(), stream_id: broadcast.stream });
         }
     }
     Ok(broadcasts)

@@ -15,7 +15,6 @@ use super::{WebStore, keys};
 use crate::Error;
 
 pub const GIGABYTE: u64 = 1_000_000_000;
-pub const MAX_BROADCAST_HOURS: f64 = 48.0;
 
 static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
     let options = SchemaSettings::default().with(|options| options.inline_subschemas = true);
@@ -111,7 +110,7 @@ pub struct UserLimits {
     pub open_jobs: u32,
     pub streams: u32,
     /// A broadcast ends after this time.
-    #[schemars(range(max = MAX_BROADCAST_HOURS), extend("exclusiveMinimum" = 0))]
+    #[schemars(range(max = 48.0), extend("exclusiveMinimum" = 0))]
     pub broadcast_hours: f64,
 }
 
@@ -152,8 +151,11 @@ fn check_constraints(path: &str, value: &Value, schema: &Value) -> Result<(), St
 /// Applies one keyword of JSON Schema. A test fails if the schema has one that is missing here.
 fn satisfies(value: &Value, keyword: &str, bound: &Value) -> bool {
     match (keyword, value) {
-        // Serde would also read a struct from an array.
-        ("type", Value::Array(_)) => bound == "array" || bound[0] == "array",
+        // Serde would quote a value of the wrong type, and would read a struct from an array.
+        ("type", _) => match bound {
+            Value::Array(names) => names.iter().any(|name| has_type(value, name)),
+            name => has_type(value, name),
+        },
         ("minimum", Value::Number(number)) => number.as_f64() >= bound.as_f64(),
         ("exclusiveMinimum", Value::Number(number)) => number.as_f64() > bound.as_f64(),
         ("maximum", Value::Number(number)) => number.as_f64() <= bound.as_f64(),
@@ -163,6 +165,17 @@ fn satisfies(value: &Value, keyword: &str, bound: &Value) -> bool {
             Regex::new(bound.as_str().unwrap_or_default()).is_ok_and(|regex| regex.is_match(text))
         }
         _ => true,
+    }
+}
+
+fn has_type(value: &Value, name: &Value) -> bool {
+    match value {
+        Value::Null => name == "null",
+        Value::Bool(_) => name == "boolean",
+        Value::Number(_) => name == "number" || name == "integer",
+        Value::String(_) => name == "string",
+        Value::Array(_) => name == "array",
+        Value::Object(_) => name == "object",
     }
 }
 
@@ -220,18 +233,19 @@ mod tests {
         for (json, advice) in [
             (r#"{"webhook": {"url": "https://example.org", "secret": "short"}}"#, "openssl rand"),
             (r#"{"webhook": {"url": "example.org"}}"#, "begins with `https://`"),
+            (r#"{"webhook": "hunter2"}"#, "settings.webhook must have the type"),
             (r#"{"webhok": {}}"#, "expected one of `webhook`, `oidc`, `limits`"),
         ] {
             let problem = WebSettings::parse(json.as_bytes()).err().unwrap();
-            assert!(problem.contains(advice), "{problem}");
+            assert!(problem.contains(advice) && !problem.contains("hunter2"), "{problem}");
         }
     }
 
     /// Otherwise `vpctl` would accept settings that the web app refuses.
     #[test]
     fn every_keyword_of_the_schema_is_enforced() {
-        let by_satisfies = "minimum exclusiveMinimum maximum minLength format pattern";
-        let by_serde = "type properties items required additionalProperties enum const default";
+        let by_satisfies = "type minimum exclusiveMinimum maximum minLength format pattern";
+        let by_serde = "properties items required additionalProperties enum const default";
         let known = format!("{by_satisfies} {by_serde} $schema title description");
 
         let mut check = RecursiveTransform(|schema: &mut Schema| {

@@ -61,7 +61,7 @@ pub struct Removal {
 }
 
 /// Names the user as whom an OpenID identity signs in.
-#[derive(Debug, Serialize, JsonSchema)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Identity {
     pub user: String,
 }
@@ -126,8 +126,8 @@ impl WebStore {
 
     /// A missing or damaged user has no password.
     pub async fn has_password(&self, name: &str, password: &str) -> Result<bool, StoreError> {
-        let users = Listing::from_reads([self.read_user(name).await])?;
-        Ok(users.records.iter().any(|user| user.has_password(password)))
+        let user = self.objects.read_intact::<User>(&self.bucket, &keys::user(name)).await?;
+        Ok(user.is_some_and(|user| user.has_password(password)))
     }
 
     /// Lists the users with their names.
