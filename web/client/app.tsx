@@ -2,6 +2,7 @@
 
 import { computed, signal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
+import { isFinished } from "../service/job-state.ts";
 import type { Job, Recipe } from "../service/schema.ts";
 import { MAX_UPLOAD_GB } from "../service/upload-limit.ts";
 import { Announcements } from "./announcements.tsx";
@@ -20,7 +21,6 @@ import {
 import { checkFile, pickFiles, readDroppedFiles } from "./file-picker.ts";
 import type { PickedFile } from "./file-picker.ts";
 import { formatCount, formatDayHeading } from "./format.ts";
-import { isFinished } from "./job.ts";
 import { JobCard } from "./job-card.tsx";
 import { isMenuOpen, Menu } from "./menu.tsx";
 import { notices, runAction, showNotices } from "./notices.ts";

@@ -2,9 +2,9 @@
 // and polls instead, because browsers allow only six HTTP/1.1 connections to one origin.
 
 import { computed, signal } from "@preact/signals";
+import { isFinished } from "../service/job-state.ts";
 import type { Cluster, Health, Job, JobPage } from "../service/schema.ts";
 import { ApiError, callApi, signedOutReason } from "./api.ts";
-import { isFinished } from "./job.ts";
 
 const HIDDEN_POLL_MS = 15_000;
 /** The service sends an event every 10 s, so this much silence means that the stream is dead. */

@@ -1,11 +1,12 @@
 // The card of a job: a video that has been uploaded.
 
 import { useEffect, useState } from "preact/hooks";
+import { isFinished } from "../service/job-state.ts";
 import type { Job } from "../service/schema.ts";
 import { callApi } from "./api.ts";
 import { cluster, countDoneChunks, estimateSecondsLeft, serverNow } from "./events.ts";
 import { formatCount, formatDuration } from "./format.ts";
-import { isCaptioning, isFinished } from "./job.ts";
+import { isCaptioning } from "./job.ts";
 import { EditsNote, FailedAttempts, Outcome, Results } from "./job-results.tsx";
 import { runAction } from "./notices.ts";
 import { ClosePlayer, getPlayback, openPreview, Player } from "./player.tsx";

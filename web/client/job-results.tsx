@@ -1,20 +1,14 @@
 // The parts of a job's card that show how it has ended and what it has produced.
 
 import { useState } from "preact/hooks";
+import { isFinished } from "../service/job-state.ts";
 import type { Job } from "../service/schema.ts";
 import { getDeletionDate } from "./account.tsx";
 import { callApi } from "./api.ts";
 import { describeEdits } from "./edits.tsx";
 import { removeJob, serverNow } from "./events.ts";
 import { formatBytes, formatDuration } from "./format.ts";
-import {
-  findMainOutput,
-  findOutput,
-  findPlayableOutput,
-  getOutputUrl,
-  isFinished,
-  toResult,
-} from "./job.ts";
+import { findMainOutput, findOutput, findPlayableOutput, getOutputUrl, toResult } from "./job.ts";
 import type { Result } from "./job.ts";
 import { copyText, runAction, showNotices } from "./notices.ts";
 import { OutputList, RowsButtons } from "./output-list.tsx";

@@ -1,4 +1,4 @@
-// Finds out what state a job is in, and which of its outputs to play or download.
+// Finds out whether a job is making captions, and which of its outputs to play or download.
 
 import type { Job, Output } from "../service/schema.ts";
 
@@ -13,10 +13,6 @@ type OutputKind =
   | "thumbnails"
   | "captions"
   | "rows";
-
-export function isFinished(job: Job): boolean {
-  return job.state === "done" || job.state === "failed" || job.state === "cancelled";
-}
 
 /** Whether the video is ready, and only its captions are missing. */
 export function isCaptioning(job: Job): boolean {

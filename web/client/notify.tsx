@@ -1,9 +1,9 @@
 // The browser's own notification when a video is ready and the tab is in the background.
 
 import { effect, signal } from "@preact/signals";
+import { isFinished } from "../service/job-state.ts";
 import type { JobState } from "../service/schema.ts";
 import { jobs } from "./events.ts";
-import { isFinished } from "./job.ts";
 
 const OUTCOMES: Partial<Record<JobState, string>> = {
   done: "is ready",

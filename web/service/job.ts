@@ -22,10 +22,6 @@ export function isShareValid(share: Share, job: { submitted_unix_ms: number }): 
   return share.expires_unix_ms > Date.now() && share.submitted_unix_ms === job.submitted_unix_ms;
 }
 
-export function isFinished(job: Job): boolean {
-  return job.state === "done" || job.state === "failed" || job.state === "cancelled";
-}
-
 /** Spark's errors name instances by id, address or EC2 host name, which users must not see. */
 export function maskInstances(text: string): string {
   return text.replace(/\b(i-[0-9a-f]{8,17}|\d{1,3}(\.\d{1,3}){3}|ip(-\d{1,3}){4})\b/g, "[host]");

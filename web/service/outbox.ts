@@ -4,7 +4,7 @@
 // message. A service that starts continues from there. Each instance finds all jobs by itself, so
 // it does not matter which one has written last.
 
-import { isFinished } from "./job.ts";
+import { isFinished } from "./job-state.ts";
 import type { JobIndex } from "./job-index.ts";
 import { RecordStore } from "./record-store.ts";
 import { keys } from "./records.ts";

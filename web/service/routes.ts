@@ -7,7 +7,7 @@ import { ApiError } from "./api-error.ts";
 import type { AuditedRequest } from "./audit.ts";
 import { restrictCluster } from "./cluster.ts";
 import type { ClusterWatcher } from "./cluster.ts";
-import { isFinished } from "./job.ts";
+import { isFinished } from "./job-state.ts";
 import type { FileResponse, JobFiles } from "./job-files.ts";
 import type { JobIndex } from "./job-index.ts";
 import type { Quota } from "./quota.ts";
