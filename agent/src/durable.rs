@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use vp_common::files::allow_missing;
+
 /// A file that could not be read or written.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot {what} {path}")]
@@ -44,25 +46,18 @@ pub fn update_volatile(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
     replace_volatile(path, bytes)
 }
 
-fn ignore_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
-    }
-}
-
 pub fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, FileError> {
-    ignore_not_found(fs::read(path)).map_err(FileError::of("read", path))
+    allow_missing(fs::read(path)).map_err(FileError::of("read", path))
 }
 
 /// Removes a file, if there is one.
 pub fn remove_file(path: &Path) -> Result<(), FileError> {
-    ignore_not_found(fs::remove_file(path)).map(drop).map_err(FileError::of("remove", path))
+    allow_missing(fs::remove_file(path)).map(drop).map_err(FileError::of("remove", path))
 }
 
 /// Removes a directory with everything in it, if there is one.
 pub fn remove_directory(path: &Path) -> Result<(), FileError> {
-    ignore_not_found(fs::remove_dir_all(path)).map(drop).map_err(FileError::of("remove", path))
+    allow_missing(fs::remove_dir_all(path)).map(drop).map_err(FileError::of("remove", path))
 }
 
 pub fn make_directory(path: &Path) -> Result<(), FileError> {

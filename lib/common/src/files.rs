@@ -1,4 +1,4 @@
-//! Durable file writes, and owners of files.
+//! Durable file writes, missing files, and owners of files.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -24,6 +24,14 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     // A path without a directory is relative to the current one.
     let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty());
     File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
+}
+
+/// Turns the error for a file that does not exist into `None`.
+pub fn allow_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
 }
 
 /// Gives a file, or a directory with its content, to a user and a group. Follows no links. A

@@ -3,11 +3,12 @@
 //! after `vpctl cloud down`.
 
 use std::fs;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::Path;
 
 use anyhow::Context;
 use vp_aws::Session;
+use vp_common::files::allow_missing;
 use vp_deploy::{Deployment, Names};
 use vp_store::Damaged;
 
@@ -70,14 +71,7 @@ fn discard_files(state: &Path, record: &Record) -> io::Result<()> {
 
     // The Lambda service would repeat the event of every write in this log.
     let log = services::log(state, S3);
-    allow_missing(fs::rename(&log, log.with_extension("previous.log")))
-}
-
-fn allow_missing(result: io::Result<()>) -> io::Result<()> {
-    match result {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        other => other,
-    }
+    allow_missing(fs::rename(&log, log.with_extension("previous.log"))).map(drop)
 }
 
 impl Region {

@@ -10,6 +10,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use tempfile::{NamedTempFile, TempDir};
 use tokio::task::yield_now;
+use vp_common::files::allow_missing;
 use vp_jobs::input::Upload;
 use vp_media::container::ReadAt;
 
@@ -199,11 +200,4 @@ fn derive_etag(metadata: &Metadata) -> String {
 
 fn create_parent(path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), fs::create_dir_all)
-}
-
-fn allow_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
-    }
 }
