@@ -1,10 +1,10 @@
 //! Tests `vpctl batch` with a real S3 server. The tests write what the driver would.
 
 use serde_json::{Value, json};
-use vp_jobs::batch::{BatchProgress, ItemPage, Reference};
-use vp_jobs::input::{BatchItem, Upload};
+use vp_jobs::input::{BatchItem, Reference, Upload};
 use vp_jobs::keys;
 use vp_jobs::records::Submitted;
+use vp_store::batches::{BatchProgress, ItemPage};
 
 use crate::{functions, run, store::Store};
 
@@ -249,7 +249,7 @@ async fn damaged_records_of_an_earlier_batch_are_not_trusted() {
     let library = Library::create().await;
     let batch = library.start("web").await;
     let start = ["start", SOURCE, "--to", DESTINATION, "--yes"];
-    let advice = format!("delete s3://results/{}", keys::batch(&batch.id));
+    let advice = format!("vpctl batch delete {}", batch.id);
 
     // The record of the failure is missing.
     let progress = BatchProgress { next_item: 1, failed: 1, ..BatchProgress::default() };
@@ -258,6 +258,27 @@ async fn damaged_records_of_an_earlier_batch_are_not_trusted() {
 
     library.put("results", &keys::batch_progress(&batch.id), "damaged").await;
     library.batch(&start, 1, &[&advice]);
+
+    library.batch(&["delete", &batch.id], 0, &[]);
+    assert_eq!(library.store.objects.list("results", "batch").await.unwrap(), []);
+    assert_eq!(library.start("web").await.names, NAMES);
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn a_damaged_record_hides_no_other_batch_or_failure() {
+    let library = Library::create().await;
+    library.transcode("web").await;
+    let id = &library.start("hls").await.id;
+
+    let failure = json!({"name": "b.mp4", "job": "j", "reason": "It is not a video."});
+    library.put("results", &keys::batch_failure(id, "0"), "damaged").await;
+    library.put("results", &keys::batch_failure(id, "1"), &failure).await;
+    let status = library.batch(&["show", id], 0, &[&keys::batch_failure(id, "0")]);
+    assert_eq!(status["failures"], json!([failure]));
+
+    library.put("results", &keys::batch_progress(id), "damaged").await;
+    assert_eq!(library.batch(&["list"], 0, &[&keys::batch_progress(id)])[0]["recipe"], "web");
 }
 
 #[tokio::test]
@@ -295,9 +316,15 @@ async fn a_damaged_batch_holds_up_others_only_while_it_runs() {
 
     let start = ["start", SOURCE, "--to", DESTINATION, "--yes"];
     library.batch(&start, 1, &["still runs", &key]);
+    library.batch(&["delete", &batch.id], 1, &["vpctl batch cancel"]);
+    library.batch(&["cancel", &batch.id], 0, &[&key]);
+    library.store.objects.head("results", &keys::batch_cancel(&batch.id)).await.unwrap();
     library.end(&batch, BatchProgress::default()).await;
     let started = library.batch(&start, 0, &[&key]);
     assert_eq!(library.batch(&["list"], 0, &[&key])[0]["batch"], started["batch"]);
+
+    library.batch(&["delete", &batch.id[..8]], 0, &[]);
+    library.batch(&["show", &batch.id], 1, &["does not exist"]);
 }
 
 #[tokio::test]

@@ -4,11 +4,11 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use serde_json::Value;
-use vp_deploy::recipes::RecipeStore;
 use vp_jobs::keys;
 use vp_jobs::recipe::{self, Recipe, RecipeSource};
+use vp_store::recipes::RecipeStore;
 
 use crate::run;
 use crate::store::{SHIPPED_RECIPES, Store};
@@ -123,9 +123,52 @@ async fn concurrent_additions_are_all_kept() {
         ..RecipeSource::default()
     });
 
-    let recipes = RecipeStore { store: &store.objects, bucket: "cluster" };
-    try_join_all(sources.iter().map(|source| recipes.add(source))).await.unwrap();
+    let recipes = RecipeStore { objects: &store.objects, bucket: "cluster" };
+    try_join_all(sources.iter().map(|source| recipes.add(source, false))).await.unwrap();
     assert_eq!(list_names(&store, "added"), names);
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn of_two_concurrent_recipes_with_one_name_only_one_is_added() {
+    let store = Store::start().await;
+    store.ship_recipes().await;
+    let sources = [20, 30].map(|crf| RecipeSource {
+        name: "own".to_owned(),
+        yaml: build_yaml(crf),
+        ..RecipeSource::default()
+    });
+
+    let recipes = RecipeStore { objects: &store.objects, bucket: "cluster" };
+    let results = join_all(sources.iter().map(|source| recipes.add(source, false))).await;
+    assert_eq!(results.iter().flatten().count(), 1, "{results:?}");
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn damaged_recipes_and_captions_are_named_and_can_be_replaced() {
+    let store = Store::start().await;
+    store.ship_recipes().await;
+    let damage = async |bucket: &str, key: &str, reader: &[&str]| {
+        store.objects.put(bucket, key, "{".into(), "text/plain").await.unwrap();
+        run(&mut build_command(&store, reader), 1, &[key]);
+    };
+
+    run(&mut build_add_command(&store, "own.yaml", 20), 0, &[]);
+    let version = RecipeSource::read(&store.directory.path().join("own.yaml")).unwrap().version();
+    damage("cluster", &keys::recipe(&version), &["recipes", "show", "own"]).await;
+    succeed(&store, &["recipes", "add", "own.yaml"]);
+    assert!(succeed(&store, &["recipes", "delete-damaged"]).contains("not damaged"));
+    assert_eq!(succeed(&store, &["recipes", "show", "own"]), build_yaml(20));
+
+    damage("cluster", keys::RECIPE_CATALOG, &["recipes", "list"]).await;
+    succeed(&store, &["recipes", "delete-damaged"]);
+    store.ship_recipes().await;
+    succeed(&store, &["recipes", "show", "web"]);
+
+    damage("results", keys::CAPTIONS, &["captions", "show"]).await;
+    succeed(&store, &["captions", "off"]);
+    assert!(succeed(&store, &["captions", "show"]).contains("are off"));
 }
 
 #[test]

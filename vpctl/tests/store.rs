@@ -4,7 +4,7 @@ use std::{net::SocketAddr, process::Command};
 
 use tempfile::TempDir;
 use vp_aws::{Endpoints, Session, s3::ObjectStore};
-use vp_deploy::recipes::RecipeStore;
+use vp_store::recipes::RecipeStore;
 use vp_testkit::{
     program::Program,
     s3::{self, KEY},
@@ -46,7 +46,7 @@ impl Store {
     /// Stores the shipped recipes, as a deployment does.
     pub async fn ship_recipes(&self) {
         let sources = vp_jobs::recipe::read_directory(SHIPPED_RECIPES.as_ref()).unwrap();
-        RecipeStore { store: &self.objects, bucket: "cluster" }.ship(&sources).await.unwrap();
+        RecipeStore { objects: &self.objects, bucket: "cluster" }.ship(&sources).await.unwrap();
     }
 
     pub fn vpctl(&self) -> Command {

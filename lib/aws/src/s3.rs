@@ -70,7 +70,7 @@ impl StoreError {
         }
     }
 
-    fn file(path: &Path, source: impl Into<std::io::Error>) -> Self {
+    pub fn file(path: &Path, source: impl Into<std::io::Error>) -> Self {
         Self::File { path: path.display().to_string(), source: source.into() }
     }
 }

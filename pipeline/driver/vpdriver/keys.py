@@ -164,7 +164,7 @@ def batch_failure(batch: str, number: str) -> str:
 
 # Exists if somebody has asked to cancel the batch.
 def batch_cancel(batch: str) -> str:
-    return f"batch-state/{batch}/cancel.json"
+    return f"batch-state/{batch}/cancel"
 
 
 # Holds the `Reference` of a batch's job, until that has ended.

@@ -8,17 +8,16 @@ use anyhow::Context;
 use vp_aws::error::CloudError;
 use vp_aws::lambdas::Response;
 use vp_aws::s3::{ObjectStore, StoreError};
-use vp_jobs::recipe::RecipeError;
 use vp_jobs::records::{JobResult, State, Submitted};
 use vp_jobs::{JobId, Plan, keys};
 use vp_store::jobs;
+use vp_store::recipes::RecipeStore;
 use vp_store::transcoder::create_transcoder;
 use vp_transcode::{Failure, Transcoder, planning};
 
 use crate::invoke::Invoke;
 use crate::probe::RemoteFfprobe;
 use crate::produce;
-use crate::recipes;
 use crate::settings::Settings;
 
 const MAX_ATTEMPTS: u32 = 3;
@@ -159,10 +158,11 @@ impl Ingester {
             return self.refuse(job, State::Cancelled, reason).await;
         }
 
-        let cluster_bucket = &self.settings.cluster_bucket;
-        let recipe = match recipes::fetch(&self.store, cluster_bucket, submitted).await {
+        let recipes = RecipeStore { objects: &self.store, bucket: &self.settings.cluster_bucket };
+        let version = submitted.recipe_version.as_deref();
+        let recipe = match recipes.load(&submitted.recipe, version).await {
             Ok(recipe) => recipe,
-            Err(error) if error.is::<RecipeError>() => {
+            Err(vp_store::Error::Recipe(error)) => {
                 let reason = format!("The job cannot be planned: {error}.");
                 return self.refuse(job, State::Failed, reason).await;
             }

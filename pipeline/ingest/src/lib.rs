@@ -20,6 +20,5 @@ pub mod ingest;
 pub mod invoke;
 pub mod probe;
 pub mod produce;
-mod recipes;
 pub mod register;
 pub mod settings;

@@ -58,6 +58,14 @@ pub struct BatchItem {
     pub is_sample: bool,
 }
 
+/// Takes the place of an upload for an item: the S3 event of this record begins its job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Reference {
+    pub item: BatchItem,
+    pub recipe: String,
+    pub recipe_version: String,
+}
+
 impl BatchItem {
     /// Returns where the item's outputs are delivered.
     pub fn directory(&self) -> Location {

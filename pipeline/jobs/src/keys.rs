@@ -82,6 +82,8 @@ define_keys! {
     batch(batch: &str) = "batches/{batch}.json";
     /// An empty marker that exists while a batch runs. The driver finds it among those of the jobs.
     open_batch(batch: &str) = "open/batch.{batch}";
+    /// The prefix of the other records of a batch.
+    batch_state(batch: &str) = "batch-state/{batch}/";
     /// Holds an `ItemPage`. Pages are numbered from 0.
     batch_items(batch: &str, page: u64) = "batch-state/{batch}/items/{page}";
     /// Holds the `BatchProgress`, once the driver has found the batch.
@@ -89,7 +91,7 @@ define_keys! {
     /// Holds the `ItemFailure` of the item with this number.
     batch_failure(batch: &str, number: &str) = "batch-state/{batch}/failures/{number}";
     /// Exists if somebody has asked to cancel the batch.
-    batch_cancel(batch: &str) = "batch-state/{batch}/cancel.json";
+    batch_cancel(batch: &str) = "batch-state/{batch}/cancel";
     /// Holds the `Reference` of a batch's job, until that has ended.
     reference(job: &JobId) = "references/{job}";
     /// Holds the PNG with this SHA-256. It expires 90 days after it was last written.

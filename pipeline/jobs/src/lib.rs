@@ -4,8 +4,6 @@
 //! Readers ignore unknown fields, and a new field must be optional, so that two versions can run
 //! during a rollout.
 
-pub mod batch;
-pub mod catalog;
 pub mod event;
 pub mod hash;
 pub mod ids;

@@ -24,8 +24,6 @@ pub enum RecipeError {
     /// A function does not define what a recipe uses it for.
     #[error("{0}")]
     UnfitFunction(String),
-    #[error("first remove or replace the recipes that name the function {name}: {recipes}")]
-    FunctionInUse { name: String, recipes: String },
     #[error(transparent)]
     Invalid(#[from] InvalidRecipe),
     /// The recipe's file or directory cannot be read.

@@ -5,9 +5,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::batch::Reference;
 use crate::ids::JobId;
-use crate::input::{Broadcast, JobInput, Upload};
+use crate::input::{Broadcast, JobInput, Upload, Reference};
 use crate::keys;
 use crate::live::{self, Live};
 

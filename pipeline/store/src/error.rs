@@ -11,6 +11,9 @@ pub enum Error {
     /// The stored records do not allow the operation.
     #[error("{problem}")]
     Refused { problem: String, advice: String },
+    /// A recipe or its function cannot be used.
+    #[error(transparent)]
+    Recipe(#[from] vp_jobs::recipe::RecipeError),
     /// S3 has failed, or a record is damaged ([`StoreError::Malformed`]).
     #[error(transparent)]
     S3(#[from] StoreError),

@@ -6,9 +6,11 @@
 
 pub mod audit;
 pub mod backup;
+pub mod batches;
 mod error;
 pub mod jobs;
 mod listing;
+pub mod recipes;
 pub mod status;
 mod store;
 pub mod transcoder;

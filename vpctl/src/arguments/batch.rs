@@ -28,6 +28,11 @@ pub enum BatchCommand {
         /// Batch id (or an unambiguous prefix)
         batch: String,
     },
+    /// Forget a batch that has ended, even a damaged one; its results stay
+    Delete {
+        /// Batch id (or an unambiguous prefix)
+        batch: String,
+    },
 }
 
 #[derive(Debug, Args)]

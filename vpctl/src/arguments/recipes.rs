@@ -39,6 +39,8 @@ pub enum RecipesCommand {
         /// Name of the recipe
         name: String,
     },
+    /// Delete the catalog of recipes, only if it is damaged
+    DeleteDamaged,
     /// Print the JSON Schema of recipes, for editors; needs no cluster
     Schema,
 }

@@ -1,14 +1,8 @@
 //! What `captions` and `functions` share to give the workers Python packages and files.
 
-use std::collections::BTreeMap;
-use std::path::Path;
-
 use indicatif::MultiProgress;
-use vp_aws::s3::StoreError;
-use vp_store::Store;
 
 use crate::context::Context;
-use crate::failure::Failure;
 use crate::terminal::add_bytes_bar;
 
 /// Packages are compiled for one version of Python, so this must match that of the machine image.
@@ -20,21 +14,12 @@ pub fn find_python_version(context: &Context) -> Option<&'static str> {
     has_image.then_some(IMAGE_PYTHON)
 }
 
-/// Uploads an archive unless S3 has it, and returns its size. `key` must contain its hash.
-pub async fn upload(store: &Store, path: &Path, key: &str, label: &str) -> Result<u64, Failure> {
-    let Store { objects, results, .. } = store;
-    let bytes = path.metadata().map_err(Failure::file(path))?.len();
-    match objects.head(results, key).await {
-        Ok(_) => return Ok(bytes),
-        Err(StoreError::NotFound { .. }) => {}
-        Err(error) => return Err(error.into()),
+/// Returns a callback that shows the upload of archives, until it is dropped.
+pub fn follow_uploads() -> impl Fn(&str, u64, u64) {
+    let bar = add_bytes_bar(&MultiProgress::new(), "", 0).with_message("uploading");
+    move |label, sent_bytes, total_bytes| {
+        bar.set_prefix(label.to_owned());
+        bar.set_length(total_bytes);
+        bar.set_position(sent_bytes);
     }
-
-    let bar = add_bytes_bar(&MultiProgress::new(), label, bytes);
-    bar.set_message("uploading");
-    let content_type = "application/octet-stream";
-    let mut progress = |sent| bar.set_position(sent);
-    objects.upload_file(results, key, path, content_type, &BTreeMap::new(), &mut progress).await?;
-    bar.finish_and_clear();
-    Ok(bytes)
 }

@@ -4,15 +4,15 @@ use std::path::Path;
 
 use serde::Serialize;
 use serde_json::json;
-use vp_jobs::keys;
 use vp_jobs::recipe::compute_function_version;
 use vp_media::model::function::{FUNCTION_NAME_RULE, is_function_name};
 use vp_store::Store;
+use vp_store::recipes::{AddedFunction, RecipeStore, add_function};
 use vp_transcode::archives::{PackError, PackedFunction, pack_function};
 use vp_transcode::function::derive_name;
 
-use super::archives::{find_python_version, upload};
-use super::recipes::{abbreviate, open_store, read_catalog};
+use super::archives::{find_python_version, follow_uploads};
+use super::recipes::abbreviate;
 use crate::arguments::{FunctionsArguments, FunctionsCommand};
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
@@ -27,7 +27,7 @@ struct ListedFunction<'a> {
     version: String,
     has_rows: bool,
     has_transform: bool,
-    recipes: Vec<&'a str>,
+    recipes: Vec<String>,
 }
 
 pub async fn run(context: &Context, screen: &Screen, arguments: FunctionsArguments) -> Exit {
@@ -37,7 +37,7 @@ pub async fn run(context: &Context, screen: &Screen, arguments: FunctionsArgumen
         FunctionsCommand::Add { directory, name, replace } => {
             let name = choose_name(&directory, name)?;
             // This reveals a wrong cluster before anything is downloaded.
-            read_catalog(store).await?;
+            RecipeStore::open(store)?.read_catalog().await?;
             let work = async {
                 let packed = pack(context, &directory).await?;
                 add(store, screen, &name, &packed, replace).await
@@ -49,7 +49,7 @@ pub async fn run(context: &Context, screen: &Screen, arguments: FunctionsArgumen
 }
 
 async fn list(store: &Store, screen: &Screen) -> Exit {
-    let catalog = read_catalog(store).await?;
+    let catalog = RecipeStore::open(store)?.read_catalog().await?;
     let mut rows = Vec::new();
     for (name, function) in &catalog.functions {
         rows.push(ListedFunction {
@@ -99,26 +99,9 @@ async fn add(
     packed: &PackedFunction,
     may_replace: bool,
 ) -> Exit {
-    let function = &packed.function;
-    let catalog = read_catalog(store).await?;
-    let outcome = match catalog.functions.get(name) {
-        None => "added",
-        Some(current) if current == function => "unchanged",
-        Some(_) if may_replace => "replaced",
-        Some(_) => {
-            let problem = format!("there already is a function {name}");
-            return Err(Failure::with_advice(problem, "add --replace, or choose another --name"));
-        }
-    };
+    let added = add_function(store, name, packed, may_replace, &follow_uploads()).await?;
+    let AddedFunction { outcome, files_bytes, packages_bytes, ref recipes, .. } = added;
 
-    // The archives come first, so that no job can get a version whose files are missing.
-    let packages_key = keys::function_archive(&function.packages_sha256);
-    let packages_bytes = upload(store, &packed.packages, &packages_key, "packages").await?;
-    let files_key = keys::function_archive(&function.code_sha256);
-    let files_bytes = upload(store, &packed.code, &files_key, "files").await?;
-    open_store(store)?.add_function(name, function).await?;
-
-    let recipes = catalog.list_recipes_with(name);
     let usage = if recipes.is_empty() {
         "name it in a recipe, and store that with `vpctl recipes add FILE`".to_owned()
     } else {
@@ -129,22 +112,11 @@ async fn add(
         format_size(files_bytes),
         format_size(packages_bytes)
     );
-    let output = json!({
-        "name": name,
-        "version": compute_function_version(function),
-        "outcome": outcome,
-        "files_bytes": files_bytes,
-        "packages_bytes": packages_bytes,
-        "recipes": recipes,
-    });
-    view::show(screen, &output, &text)
+    view::show(screen, &added, &text)
 }
 
 async fn remove(store: &Store, screen: &Screen, name: &str) -> Exit {
-    if !read_catalog(store).await?.functions.contains_key(name) {
-        return Err(Failure::missing("function", name, "vpctl functions list"));
-    }
-    open_store(store)?.remove_function(name).await?;
+    RecipeStore::open(store)?.remove_function(name).await?;
 
     let text = format!("function {name} is removed; jobs and batches that have begun keep it\n");
     view::show(screen, &json!({"name": name}), &text)

@@ -113,7 +113,7 @@ export const keys = {
     `batch-state/${batch}/failures/${number}`,
   // Exists if somebody has asked to cancel the batch.
   batch_cancel: (batch: string) =>
-    `batch-state/${batch}/cancel.json`,
+    `batch-state/${batch}/cancel`,
   // Holds the `Reference` of a batch's job, until that has ended.
   reference: (job: string) =>
     `references/${job}`,

@@ -12,6 +12,7 @@ use std::{fs, io};
 use tempfile::{NamedTempFile, TempPath};
 use tokio::process::Command;
 use vp_jobs::hash;
+use vp_jobs::records::Captions;
 use vp_media::model::function::Function;
 
 use crate::function::{InvalidFunction, describe};
@@ -31,6 +32,18 @@ const SCRIPT_FILES: [(&str, &str); 3] = [
 pub struct SpeechArchives {
     pub runtime: PathBuf,
     pub model: PathBuf,
+}
+
+impl SpeechArchives {
+    /// Hashes the archives for the record through which tasks find them.
+    pub fn describe(&self, model: &str) -> std::io::Result<Captions> {
+        Ok(Captions {
+            model: model.to_owned(),
+            model_bytes: self.model.metadata()?.len(),
+            model_sha256: hash::digest_file(&self.model, None)?,
+            runtime_sha256: hash::digest_file(&self.runtime, None)?,
+        })
+    }
 }
 
 /// A function with its archives.

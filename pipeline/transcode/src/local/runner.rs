@@ -15,7 +15,7 @@ use std::time::Duration;
 use std::{slice, thread};
 
 use futures::{StreamExt, stream};
-use vp_jobs::records::{Captions, Submitted};
+use vp_jobs::records::Submitted;
 use vp_jobs::tasks::{Finished, Outcome, Progress, Request, Task, TaskState};
 use vp_jobs::{Plan, Recipe, hash, keys};
 
@@ -99,12 +99,9 @@ impl Runner {
         model: &str,
         archives: &SpeechArchives,
     ) -> Result<(), Failure> {
-        let settings = Captions {
-            model: model.to_owned(),
-            model_bytes: archives.model.metadata()?.len(),
-            model_sha256: self.link_speech_archive(&archives.model)?,
-            runtime_sha256: self.link_speech_archive(&archives.runtime)?,
-        };
+        let settings = archives.describe(model)?;
+        self.store.link(&keys::speech_archive(&settings.model_sha256), &archives.model)?;
+        self.store.link(&keys::speech_archive(&settings.runtime_sha256), &archives.runtime)?;
         self.transcoder.store.write(keys::CAPTIONS, serde_json::to_vec(&settings)?).await
     }
 
@@ -116,13 +113,6 @@ impl Runner {
         let PackedFunction { function, packages, code } = packed;
         self.store.link(&keys::function_archive(&function.packages_sha256), packages)?;
         Ok(self.store.link(&keys::function_archive(&function.code_sha256), code)?)
-    }
-
-    /// Makes an archive available under its hash, and returns that hash.
-    fn link_speech_archive(&self, archive: &Path) -> Result<String, Failure> {
-        let sha256 = hash::digest_file(archive, None)?;
-        self.store.link(&keys::speech_archive(&sha256), archive)?;
-        Ok(sha256)
     }
 
     /// Registers and plans a new job. The video is read in place, so it must not change.

@@ -1,110 +1,128 @@
-//! `batch` works on the records in S3 alone. The driver does the rest, so a batch goes on when
-//! `vpctl` ends (`pipeline/driver/vpdriver/feeder.py`).
+//! `batch` starts, shows and ends batches. A batch goes on when `vpctl` ends.
 
 mod estimate;
-mod records;
 mod render;
-mod sampling;
-mod selection;
-mod start;
-mod status;
 
-use std::time::Duration;
-
-use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::json;
 use vp_aws::s3::StoreError;
-use vp_common::clock::unix_ms;
-use vp_jobs::batch::Batch;
-use vp_jobs::keys;
 use vp_store::Store;
+use vp_store::batches::{self, BatchState, Draft, Estimate, Sample, Status};
 
-use self::status::{BatchState, Status};
-use crate::arguments::{BatchCommand, DEFAULT_FAILURES};
-use crate::failure::{EXIT_FAILED, Exit, Failure};
-use crate::terminal::{Screen, start_spinner};
+use crate::arguments::{BatchCommand, BatchStartArguments, DEFAULT_FAILURES};
+use crate::commands::cloud::confirm;
+use crate::failure::{EXIT_FAILED, EXIT_INTERRUPTED, Exit, Failure};
+use crate::terminal::{Screen, start_spinner, until_ctrl_c};
 use crate::view;
-
-const CONCURRENT_REQUESTS: usize = 32;
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub async fn run(store: &Store, screen: &Screen, command: BatchCommand) -> Exit {
     match command {
-        BatchCommand::Start(arguments) => Box::pin(start::run(store, screen, arguments)).await,
-        BatchCommand::List => list(store, screen).await,
-        BatchCommand::Show { batch, wait, failures } => {
-            let batch = records::find_by_prefix(store, &batch).await?;
-            show(store, screen, &batch, wait, failures).await
+        BatchCommand::Start(arguments) => Box::pin(start(store, screen, arguments)).await,
+        BatchCommand::List => {
+            let listing = batches::list(store).await?;
+            screen.report_damaged(&listing.damaged);
+            view::show(screen, &listing.records, &render::render_list(&listing.records, screen))
         }
-        BatchCommand::Cancel { batch } => cancel(store, screen, &batch).await,
+        BatchCommand::Show { batch, wait, failures } => {
+            show(store, screen, &batches::find_id(store, &batch).await?, wait, failures).await
+        }
+        BatchCommand::Cancel { batch } => {
+            cancel(store, screen, &batches::find_id(store, &batch).await?).await
+        }
+        BatchCommand::Delete { batch } => {
+            let id = batches::find_id(store, &batch).await?;
+            batches::delete(store, &id).await?;
+            let text = format!("batch {id} is deleted; what it has delivered stays\n");
+            view::show(screen, &json!({"batch": id}), &text)
+        }
     }
 }
 
-async fn list(store: &Store, screen: &Screen) -> Exit {
-    let listing = records::list(store).await?;
-    listing.warn_of_damage(store, screen);
+async fn start(store: &Store, screen: &Screen, arguments: BatchStartArguments) -> Exit {
+    let BatchStartArguments { source, destination, recipe, .. } = &arguments;
+    let progress = follow(screen, "earlier batches");
+    let mut draft = Draft::prepare(store, source, destination, recipe, progress).await?;
+    screen.report_damaged(&draft.damaged);
 
-    let newest_first = listing.batches.iter().rev();
-    let reads = stream::iter(newest_first).map(|batch| status::read(store, batch, 0));
-    let statuses: Vec<Status> = reads.buffered(CONCURRENT_REQUESTS).try_collect().await?;
-    view::show(screen, &statuses, &render::render_list(&statuses, screen))
+    let spinner = start_spinner("listing");
+    screen.show_progress(&spinner, "listing ", &source.to_string());
+    draft.select_items(store).await?;
+    spinner.finish_and_clear();
+
+    let must_ask = !arguments.yes && !draft.items.is_empty();
+    if must_ask || arguments.dry_run {
+        let measuring = measure(store, screen, &draft, arguments.sample.into());
+        let Some(estimate) = measuring.await? else { return Ok(EXIT_INTERRUPTED) };
+        if arguments.dry_run {
+            return view::show(screen, &estimate, &estimate::render(&estimate, screen));
+        }
+
+        screen.note(&estimate::render(&estimate, &screen.for_step()));
+        let question = confirm(screen, "Start the batch?", "yes");
+        let Some(consent) = until_ctrl_c(question).await else { return Ok(EXIT_INTERRUPTED) };
+        consent?;
+        draft.batch.estimated_cpu_s = (!estimate.has_only_failures()).then_some(estimate.cpu_s);
+    }
+
+    let batch = draft.start(store).await?;
+    show(store, screen, &batch.id, arguments.wait, DEFAULT_FAILURES).await
 }
 
-async fn show(
+/// Has the workers transcode a sample. Returns `None` after Ctrl-C.
+async fn measure(
     store: &Store,
     screen: &Screen,
-    batch: &Batch,
-    wait: bool,
-    max_failures: usize,
-) -> Exit {
+    draft: &Draft,
+    sample_size: usize,
+) -> Result<Option<Estimate>, Failure> {
+    let sample = Sample::start(store, draft, sample_size).await?;
+    screen.note("transcoding excerpts of a sample, to estimate the price; --yes skips this");
+
+    let Some(measured) = until_ctrl_c(sample.measure(store, follow(screen, "sample"))).await else {
+        batches::cancel(store, &sample.id).await?;
+        return Ok(None);
+    };
+    Ok(Some(estimate::add_price(measured?)))
+}
+
+async fn show(store: &Store, screen: &Screen, id: &str, wait: bool, max_failures: usize) -> Exit {
     let work = Box::pin(async {
         if wait {
-            wait_until_ended(store, screen, batch).await?;
+            batches::wait_until_ended(store, id, follow(screen, &format!("batch {id}"))).await?;
         }
-        let status = status::read(store, batch, max_failures).await?;
+        let status = batches::read_status(store, id, max_failures).await?;
+        screen.report_damaged(&status.damaged);
         view::show(screen, &status, &render::render_details(&status, screen))?;
         Ok(if status.has_ended_incomplete() { EXIT_FAILED } else { 0 })
     });
-    let advice = format!("the batch continues: `vpctl batch show {}`", batch.id);
+    let advice = format!("the batch continues: `vpctl batch show {id}`");
     screen.run_interruptibly(work, &advice).await
 }
 
-async fn cancel(store: &Store, screen: &Screen, name: &str) -> Exit {
-    let batch = records::find_by_prefix(store, name).await?;
-    let mut status = status::read(store, &batch, DEFAULT_FAILURES).await?;
-    let id = &batch.id;
-    if status.state.has_ended() {
-        let text = format!("batch {id} is {} already: nothing to cancel\n", status.state);
-        return view::show(screen, &status, &text);
-    }
+async fn cancel(store: &Store, screen: &Screen, id: &str) -> Exit {
+    let was_open = batches::cancel(store, id).await?;
+    let status = match batches::read_status(store, id, DEFAULT_FAILURES).await {
+        Err(damage @ StoreError::Malformed { .. }) if was_open => {
+            screen.note(&format!("warning: {damage}"));
+            let output = json!({"batch": id, "state": BatchState::Cancelling});
+            return view::show(screen, &output, &format!("batch {id}: cancellation requested\n"));
+        }
+        status => status?,
+    };
 
-    request_cancel(store, &batch).await?;
-    status.state = BatchState::Cancelling;
-    let text = format!(
-        "batch {id}: cancellation requested; `vpctl batch show {id}` shows when it takes effect\n"
-    );
+    let text = if was_open {
+        let advice = format!("`vpctl batch show {id}` shows when it takes effect");
+        format!("batch {id}: cancellation requested; {advice}\n")
+    } else {
+        format!("batch {id} is {} already: nothing to cancel\n", status.state)
+    };
     view::show(screen, &status, &text)
 }
 
-/// Asks the driver to cancel the open jobs of a batch, and to begin no more.
-async fn request_cancel(store: &Store, batch: &Batch) -> Result<(), Failure> {
-    let record = json!({"requested_unix_ms": unix_ms()});
-    store.objects.write_once(&store.results, &keys::batch_cancel(&batch.id), &record).await?;
-    Ok(())
-}
-
-/// Polls a batch and shows its progress. It keeps trying while S3 does not respond.
-async fn wait_until_ended(store: &Store, screen: &Screen, batch: &Batch) -> Result<(), Failure> {
-    let name = if batch.is_sample { "sample".to_owned() } else { format!("batch {}", batch.id) };
-    let spinner = start_spinner(&name);
-    loop {
-        let message = match status::read(store, batch, 0).await {
-            Ok(status) if status.state.has_ended() => return Ok(()),
-            Ok(status) => render::summarize(&status),
-            Err(Failure::Store(StoreError::Unreachable { .. })) => "no response".to_owned(),
-            Err(failure) => return Err(failure),
-        };
+/// Returns a callback that shows the progress of a batch, until it is dropped.
+fn follow(screen: &Screen, name: &str) -> impl Fn(Option<&Status>) {
+    let spinner = start_spinner(name);
+    move |status| {
+        let message = status.map_or_else(|| "no response".to_owned(), render::summarize);
         screen.show_progress(&spinner, &format!("{name}: "), &message);
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -1,9 +1,8 @@
 //! Renders batches as text.
 
 use vp_common::clock::moment;
-use vp_jobs::batch::ItemFailure;
+use vp_store::batches::{BatchState, ItemFailure, Status};
 
-use super::status::{BatchState, Status};
 use crate::terminal::{Screen, Style};
 use crate::view::table::{Cell, Table, render_fields};
 use crate::view::units::{format_cpu_time, format_duration, format_size};
@@ -102,7 +101,7 @@ fn render_failures(status: &Status) -> String {
     }
 
     let Status { batch, failed, .. } = status;
-    if *failed > status.failures.len() as u64 {
+    if *failed > (status.failures.len() + status.damaged.len()) as u64 {
         text += &format!("  `vpctl batch show {batch} --failures {failed}` lists all of them\n");
     }
     text

@@ -7,15 +7,14 @@ use std::collections::HashMap;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use vp_aws::s3::StoreError;
-use vp_common::with_causes;
-use vp_jobs::batch::{Batch, ListedItem};
 use vp_jobs::keys;
 use vp_jobs::location::Location;
 use vp_jobs::records::State;
-use vp_store::Store;
 
-use super::{CONCURRENT_REQUESTS, records};
-use crate::failure::Failure;
+use super::records::{Batch, ListedItem};
+use super::storage::{self, CONCURRENT_REQUESTS};
+use crate::error::Error;
+use crate::store::Store;
 
 pub struct Selection {
     pub items: Vec<ListedItem>,
@@ -53,11 +52,11 @@ impl LastJob<'_> {
 type History<'a> = HashMap<String, LastJob<'a>>;
 
 /// `earlier` must include the batches whose destinations overlap that of `draft`, oldest first.
-pub async fn select(store: &Store, draft: &Batch, earlier: &[Batch]) -> Result<Selection, Failure> {
+pub async fn select(store: &Store, draft: &Batch, earlier: &[Batch]) -> Result<Selection, Error> {
     let mut history = History::new();
     for batch in earlier.iter().filter(|batch| batch.destination.overlaps(&draft.destination)) {
         let jobs = read_jobs(store, batch).await;
-        history.extend(jobs.map_err(|failure| advise_on_damage(store, batch, failure))?);
+        history.extend(jobs.map_err(|error| advise_on_damage(&batch.id, error))?);
     }
 
     let mut items = Vec::new();
@@ -93,12 +92,12 @@ async fn require_empty(
     store: &Store,
     directory: &Location,
     job: &LastJob<'_>,
-) -> Result<(), Failure> {
+) -> Result<(), Error> {
     // Nothing is delivered to an invalid directory, and S3 may refuse to list it.
     if directory.validate().is_err() || is_empty(store, directory).await? {
         return Ok(());
     }
-    Err(Failure::with_advice(
+    Err(Error::refused(
         format!("{directory} holds the results of another video, from {}", job.batch.source),
         "choose another destination, or delete that directory",
     ))
@@ -108,7 +107,7 @@ async fn is_empty(store: &Store, directory: &Location) -> Result<bool, StoreErro
     Ok(store.objects.list_first(&directory.bucket, &directory.prefix, 1).await?.is_empty())
 }
 
-async fn list_source(store: &Store, source: &Location) -> Result<Vec<ListedItem>, Failure> {
+async fn list_source(store: &Store, source: &Location) -> Result<Vec<ListedItem>, Error> {
     let mut items = Vec::new();
     for object in store.objects.list(&source.bucket, &source.prefix).await? {
         // S3's console stores a directory as an empty object.
@@ -120,18 +119,18 @@ async fn list_source(store: &Store, source: &Location) -> Result<Vec<ListedItem>
 
     if items.is_empty() {
         let advice = "name the directory that holds the videos, not a single file";
-        return Err(Failure::with_advice(format!("there is nothing under {source}"), advice));
+        return Err(Error::refused(format!("there is nothing under {source}"), advice));
     }
     Ok(items)
 }
 
-async fn read_jobs<'a>(store: &Store, batch: &'a Batch) -> Result<History<'a>, Failure> {
-    let progress = records::read_progress(store, batch).await?;
-    let items = records::read_items(store, batch, progress.next_item).await?;
-    let failed = records::list_failed(store, batch).await?;
+async fn read_jobs<'a>(store: &Store, batch: &'a Batch) -> Result<History<'a>, StoreError> {
+    let progress = storage::read_progress(store, &batch.id).await?;
+    let items = storage::read_items(store, batch, progress.next_item).await?;
+    let failed = storage::list_failed(store, batch).await?;
     if (failed.len() as u64) < progress.failed {
         // Those items would pass for delivered.
-        return Err(Failure::malformed(keys::batch_failure(&batch.id, ""), "records are missing"));
+        return Err(storage::explain_missing(store, &keys::batch_failure(&batch.id, "")));
     }
     let unfinished = [progress.open_items, progress.cancelled_items].concat();
 
@@ -149,15 +148,12 @@ async fn read_jobs<'a>(store: &Store, batch: &'a Batch) -> Result<History<'a>, F
     Ok(history)
 }
 
-pub fn advise_on_damage(store: &Store, batch: &Batch, failure: Failure) -> Failure {
-    match failure {
-        Failure::Malformed { .. } | Failure::Store(StoreError::Malformed { .. }) => {
-            let record = format!("s3://{}/{}", store.results, keys::batch(&batch.id));
-            let advice = format!("delete {record}, so that vp forgets what that batch has done");
-            Failure::with_advice(with_causes(&failure), advice)
-        }
-        other => other,
+pub fn advise_on_damage(id: &str, error: StoreError) -> Error {
+    if !matches!(error, StoreError::Malformed { .. }) {
+        return error.into();
     }
+    let advice = format!("`vpctl batch delete {id}` makes vp forget what that batch has done");
+    Error::refused(error.to_string(), advice)
 }
 
 /// Asks for each directory separately, because the destination may hold far more than the results.

@@ -5,7 +5,7 @@
 
 use std::cmp::Reverse;
 
-use vp_jobs::batch::ListedItem;
+use super::records::ListedItem;
 
 /// An item's weight is its size plus this share of the mean size, because even a tiny file takes
 /// some time.

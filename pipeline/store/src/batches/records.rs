@@ -1,13 +1,9 @@
-//! The records of a batch, which transcodes the objects under a prefix (`docs/using/batches.md`).
-//!
-//! `vpctl` lists these objects, its *items*, and numbers them from 0. The driver then feeds them to
-//! the pipeline, each as a job of its own.
+//! The records of a batch. The objects that it transcodes are its *items*, which are numbered from
+//! 0. The driver feeds them to the pipeline, each as a job of its own.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-
-use crate::input::BatchItem;
-use crate::location::Location;
+use vp_jobs::location::Location;
 
 /// Each [`ItemPage`] but the last has this many items.
 pub const ITEMS_PER_PAGE: u64 = 1000;
@@ -80,12 +76,4 @@ pub struct ItemFailure {
     pub name: String,
     pub job: String,
     pub reason: String,
-}
-
-/// Takes the place of an upload for an item: the S3 event of this record begins its job.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Reference {
-    pub item: BatchItem,
-    pub recipe: String,
-    pub recipe_version: String,
 }

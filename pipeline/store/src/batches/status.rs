@@ -1,16 +1,21 @@
 //! Combines the records of a batch into what `batch show` says.
 
 use std::fmt;
+use std::time::Duration;
 
+use futures::{StreamExt, stream};
 use serde::Serialize;
+use vp_aws::s3::StoreError;
 use vp_common::clock::unix_ms;
-use vp_jobs::batch::{Batch, BatchProgress, ItemFailure, MAX_CONSECUTIVE_FAILURES};
 use vp_jobs::{JobId, keys};
-use vp_store::Store;
 
-use super::records;
-use crate::failure::Failure;
+use super::records::{Batch, BatchProgress, ItemFailure, MAX_CONSECUTIVE_FAILURES};
+use super::storage::{self, CONCURRENT_REQUESTS};
+use crate::jobs;
+use crate::listing::{Damaged, Listing};
+use crate::store::Store;
 
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A batch that has not changed for this long is shown with what it waits for.
 const WAITING_AFTER_MS: u64 = 15_000;
 
@@ -67,6 +72,9 @@ pub struct Status {
     pub videos_per_hour: Option<f64>,
     pub left_s: Option<u64>,
     pub failures: Vec<ItemFailure>,
+    /// The records of failures that cannot be read.
+    #[serde(skip)]
+    pub damaged: Vec<Damaged>,
 }
 
 impl Status {
@@ -103,6 +111,7 @@ impl Status {
             videos_per_hour: has_rate.then(|| progress.done as f64 * 3600.0 / elapsed_s),
             left_s: (has_rate && state == BatchState::Running).then_some(left_s.ceil() as u64),
             failures: Vec::new(),
+            damaged: Vec::new(),
         }
     }
 
@@ -112,13 +121,49 @@ impl Status {
     }
 }
 
+/// Lists the batches, newest first and without their failures.
+pub async fn list(store: &Store) -> Result<Listing<Status>, StoreError> {
+    let batches = storage::list(store).await?;
+    let reads = stream::iter(batches.records.iter().rev()).map(|batch| read(store, batch, 0));
+    let statuses: Vec<_> = reads.buffered(CONCURRENT_REQUESTS).collect().await;
+
+    let mut listing = Listing::from_reads(statuses.into_iter().map(|status| status.map(Some)))?;
+    listing.damaged.extend(batches.damaged);
+    Ok(listing)
+}
+
+/// Polls a batch, which can take days. While S3 does not respond, it reports `None` and goes on.
+pub async fn wait_until_ended(
+    store: &Store,
+    id: &str,
+    progress: impl Fn(Option<&Status>),
+) -> Result<(), StoreError> {
+    loop {
+        match read_status(store, id, 0).await {
+            Ok(status) if status.state.has_ended() => return Ok(()),
+            Ok(status) => progress(Some(&status)),
+            Err(StoreError::Unreachable { .. }) => progress(None),
+            Err(error) => return Err(error),
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
 /// Reads the status of a batch, with up to `max_failures` of its failures.
-pub async fn read(store: &Store, batch: &Batch, max_failures: usize) -> Result<Status, Failure> {
+pub async fn read_status(
+    store: &Store,
+    id: &str,
+    max_failures: usize,
+) -> Result<Status, StoreError> {
+    read(store, &storage::require(store, &keys::batch(id)).await?, max_failures).await
+}
+
+pub async fn read(store: &Store, batch: &Batch, max_failures: usize) -> Result<Status, StoreError> {
     let Store { objects, results, .. } = store;
     // The marker is read first, because the progress is final once the marker is gone.
-    let is_open = objects.find(results, &keys::open_batch(&batch.id)).await?.is_some();
+    let is_open = storage::is_open(store, &batch.id).await?;
     let is_cancelled = objects.find(results, &keys::batch_cancel(&batch.id)).await?.is_some();
-    let progress = records::read_progress(store, batch).await?;
+    let progress = storage::read_progress(store, &batch.id).await?;
 
     let has_tried_all = progress.next_item == batch.item_count && progress.open_items.is_empty();
     let state = match (is_open, is_cancelled) {
@@ -129,7 +174,10 @@ pub async fn read(store: &Store, batch: &Batch, max_failures: usize) -> Result<S
         (false, false) => BatchState::Stopped,
     };
     let mut status = Status::new(batch, &progress, state, unix_ms());
-    status.failures = records::read_failures(store, batch, max_failures).await?;
+    let prefix = keys::batch_failure(&batch.id, "");
+    let failures = storage::read_first(store, &prefix, max_failures).await?;
+    status.failures = failures.records;
+    status.damaged = failures.damaged;
 
     let changed_unix_ms = progress.updated_unix_ms.max(batch.started_unix_ms);
     if is_open && unix_ms().saturating_sub(changed_unix_ms) > WAITING_AFTER_MS {
@@ -143,11 +191,11 @@ async fn explain_wait(
     store: &Store,
     batch: &Batch,
     progress: &BatchProgress,
-) -> Result<Option<String>, Failure> {
+) -> Result<Option<String>, StoreError> {
     let Some(oldest) = progress.open_items.first() else {
         return Ok(Some("Waiting for the driver; see `vpctl status`.".to_owned()));
     };
-    let job = vp_store::jobs::read(store, &JobId::from_batch(&batch.id, *oldest)).await?;
+    let job = jobs::read(store, &JobId::from_batch(&batch.id, *oldest)).await?;
     Ok(if job.is_finished() { None } else { job.reason })
 }
 

@@ -5,11 +5,13 @@
 //! and replacing a function makes a new version of each recipe that names it.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use vp_jobs::recipe::{Function, InvalidRecipe, Kind, RecipeError, RecipeSource};
 
-use crate::recipe::{Function, InvalidRecipe, Kind, RecipeError, RecipeSource};
+use crate::error::Error;
 
 /// The record `recipes/catalog.json`, which lists the recipes that new jobs can use.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -36,6 +38,21 @@ pub struct CatalogEntry {
     #[serde(default)]
     #[schemars(skip)]
     pub functions: Vec<String>,
+}
+
+/// What adding a recipe or a function does to its name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Change {
+    Added,
+    Replaced,
+    Unchanged,
+}
+
+impl fmt::Display for Change {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(formatter)
+    }
 }
 
 impl CatalogEntry {
@@ -80,15 +97,58 @@ impl Catalog {
         self.added.iter().any(|entry| entry.name == name)
     }
 
+    /// Says what adding a recipe would do, or refuses to replace another one.
+    pub fn check_recipe(&self, source: &RecipeSource, may_replace: bool) -> Result<Change, Error> {
+        let name = &source.name;
+        let Ok(current) = self.find(name) else { return Ok(Change::Added) };
+        // Even an exact copy of a shipped recipe is a change, because upgrades no longer renew it.
+        if current.version == source.version() && self.is_added(name) {
+            return Ok(Change::Unchanged);
+        }
+        if !may_replace {
+            let problem = format!("there already is a recipe {name}");
+            return Err(Error::refused(problem, "rename the file, or add --replace"));
+        }
+        Ok(Change::Replaced)
+    }
+
+    /// Says what adding a function would do, or refuses to replace another one.
+    pub fn check_function(
+        &self,
+        name: &str,
+        function: &Function,
+        may_replace: bool,
+    ) -> Result<Change, Error> {
+        match self.functions.get(name) {
+            None => Ok(Change::Added),
+            Some(current) if current == function => Ok(Change::Unchanged),
+            Some(_) if may_replace => Ok(Change::Replaced),
+            Some(_) => {
+                let problem = format!("there already is a function {name}");
+                Err(Error::refused(problem, "add --replace, or choose another --name"))
+            }
+        }
+    }
+
     /// Adds a recipe, in place of an added one with the same name.
     pub fn add(&mut self, entry: CatalogEntry) {
-        self.remove(&entry.name);
+        self.added.retain(|added| added.name != entry.name);
         self.added.push(entry);
     }
 
-    /// Removes an added recipe. A shipped one with this name then applies again.
-    pub fn remove(&mut self, name: &str) {
+    /// Removes an added recipe, and returns whether a shipped one with this name applies again.
+    pub fn remove(&mut self, name: &str) -> Result<bool, Error> {
+        if self.find(name).is_err() {
+            return Err(Error::missing("recipe", name, "vpctl recipes list"));
+        }
+        if !self.is_added(name) {
+            return Err(Error::refused(
+                format!("recipe {name} is shipped with vp, so it cannot be removed"),
+                format!("`vpctl recipes add {name}.yaml --replace` overrides it"),
+            ));
+        }
         self.added.retain(|entry| entry.name != name);
+        Ok(self.is_shipped(name))
     }
 
     /// Gives a recipe the current versions of the functions that it names.
@@ -107,20 +167,21 @@ impl Catalog {
     }
 
     /// Lists the names of the recipes that name a function.
-    pub fn list_recipes_with(&self, function: &str) -> Vec<&str> {
+    pub fn list_recipes_with(&self, function: &str) -> Vec<String> {
         let mut entries = self.list();
         entries.retain(|entry| entry.functions.iter().any(|name| name == function));
-        entries.into_iter().map(|entry| entry.name.as_str()).collect()
+        entries.into_iter().map(|entry| entry.name.clone()).collect()
     }
 
     /// # Errors
-    /// A recipe still names the function.
-    pub fn remove_function(&mut self, name: &str) -> Result<(), RecipeError> {
+    /// There is no such function, or a recipe still names it.
+    pub fn remove_function(&mut self, name: &str) -> Result<(), Error> {
         let recipes = self.list_recipes_with(name).join(", ");
         if !recipes.is_empty() {
-            return Err(RecipeError::FunctionInUse { name: name.to_owned(), recipes });
+            let problem = format!("these recipes name the function {name}: {recipes}");
+            return Err(Error::refused(problem, "first remove or replace them"));
         }
-        self.functions.remove(name);
-        Ok(())
+        let removed = self.functions.remove(name);
+        removed.map(drop).ok_or_else(|| Error::missing("function", name, "vpctl functions list"))
     }
 }

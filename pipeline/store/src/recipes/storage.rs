@@ -1,0 +1,178 @@
+//! Reads and writes the catalog and the versions of recipes.
+
+use futures::future::try_join_all;
+use serde_json::json;
+use vp_aws::s3::{ObjectStore, StoreError};
+use vp_jobs::hash;
+use vp_jobs::keys::{self, RECIPE_CATALOG};
+use vp_jobs::recipe::{Function, Recipe, RecipeError, RecipeSource};
+
+use super::catalog::{Catalog, CatalogEntry, Change};
+use crate::error::Error;
+use crate::store::Store;
+
+/// The recipes of one cluster.
+#[derive(Debug, Clone, Copy)]
+pub struct RecipeStore<'a> {
+    pub objects: &'a ObjectStore,
+    /// The cluster bucket.
+    pub bucket: &'a str,
+}
+
+impl<'a> RecipeStore<'a> {
+    pub fn open(store: &'a Store) -> Result<Self, Error> {
+        let Some(bucket) = &store.cluster else {
+            return Err(Error::refused("the cluster's bucket is unknown", "set VP_CLUSTER_BUCKET"));
+        };
+        Ok(Self { objects: &store.objects, bucket })
+    }
+
+    pub async fn read_catalog(&self) -> Result<Catalog, Error> {
+        let Some((json, _)) = self.objects.find(self.bucket, RECIPE_CATALOG).await? else {
+            let problem = format!("the bucket {} has no recipes", self.bucket);
+            let advice = "`vpctl cloud up` or `vpctl dev up` stores the shipped ones";
+            return Err(Error::refused(problem, advice));
+        };
+        self.parse_catalog(&json)
+    }
+
+    /// Finds the recipe that a new job gets under this name.
+    pub async fn find_current(&self, name: &str) -> Result<CatalogEntry, Error> {
+        Ok(self.read_catalog().await?.find(name)?.clone())
+    }
+
+    /// Parses a version of a recipe, or else the current one.
+    ///
+    /// # Errors
+    /// After an [`Error::Recipe`] a job must fail. After other errors it can be tried again.
+    pub async fn load(&self, name: &str, version: Option<&str>) -> Result<Recipe, Error> {
+        let version = match version {
+            Some(version) => version,
+            None => &self.find_current(name).await?.version,
+        };
+        Ok(self.read_source(name, version).await?.parse().map_err(RecipeError::Invalid)?)
+    }
+
+    /// `version` may be any text, because it can come from an uploader.
+    pub async fn read_source(&self, name: &str, version: &str) -> Result<RecipeSource, Error> {
+        let unknown = RecipeError::UnknownVersion { name: name.into(), version: version.into() };
+        if !hash::is_hash(version) {
+            return Err(unknown.into());
+        }
+
+        let source = match self.objects.read(self.bucket, &keys::recipe(version)).await {
+            // `ingest` may not list this bucket, so S3 reports a missing key as 403.
+            Err(error @ StoreError::Denied { .. }) if error.is_lasting_refusal() => None,
+            source => source?,
+        };
+        Ok(source.filter(|source: &RecipeSource| source.name == name).ok_or(unknown)?)
+    }
+
+    /// Replaces the shipped recipes, and keeps those that operators have added.
+    pub async fn ship(&self, sources: &[RecipeSource]) -> Result<(), Error> {
+        let entries = try_join_all(sources.iter().map(|source| self.store_version(source))).await?;
+        self.update_catalog(async |catalog| {
+            catalog.shipped.clone_from(&entries);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Makes a recipe the current one of its name, with the current versions of its functions.
+    /// Returns its version, and what has changed.
+    pub async fn add(
+        &self,
+        source: &RecipeSource,
+        may_replace: bool,
+    ) -> Result<(String, Change), Error> {
+        // Only a deployment may begin a catalog, because this might be the wrong bucket.
+        self.read_catalog().await?;
+        self.update_catalog(async |catalog| {
+            let pinned =
+                catalog.pin_functions(source).map_err(|error| Error::Invalid(error.to_string()))?;
+            let change = catalog.check_recipe(&pinned, may_replace)?;
+            catalog.add(self.store_version(&pinned).await?);
+            Ok((pinned.version(), change))
+        })
+        .await
+    }
+
+    /// Applies [`Catalog::remove`]. The recipe's versions stay, because jobs may need them.
+    pub async fn remove(&self, name: &str) -> Result<bool, Error> {
+        self.update_catalog(async |catalog| catalog.remove(name)).await
+    }
+
+    /// Makes a function the current one of its name, in one step for all recipes that name it.
+    pub(super) async fn set_function(
+        &self,
+        name: &str,
+        function: &Function,
+        may_replace: bool,
+    ) -> Result<Change, Error> {
+        self.update_catalog(async |catalog| {
+            let change = catalog.check_function(name, function, may_replace)?;
+            catalog.functions.insert(name.to_owned(), function.clone());
+            for recipe in catalog.list_recipes_with(name) {
+                let source = self.read_source(&recipe, &catalog.find(&recipe)?.version).await?;
+                let pinned = catalog.pin_functions(&source)?;
+                catalog.add(self.store_version(&pinned).await?);
+            }
+            Ok(change)
+        })
+        .await
+    }
+
+    /// Applies [`Catalog::remove_function`]. The archives stay, because jobs may need them.
+    pub async fn remove_function(&self, name: &str) -> Result<(), Error> {
+        self.update_catalog(async |catalog| catalog.remove_function(name)).await
+    }
+
+    /// Deletes the catalog only if it is damaged, and returns whether it was.
+    pub async fn delete_damaged_catalog(&self) -> Result<bool, StoreError> {
+        let stored = self.objects.find(self.bucket, RECIPE_CATALOG).await?;
+        let is_damaged = stored.is_some_and(|(json, _)| self.parse_catalog(&json).is_err());
+        if is_damaged {
+            self.objects.delete(self.bucket, RECIPE_CATALOG).await?;
+        }
+        Ok(is_damaged)
+    }
+
+    /// The key is a hash of the content, so overwriting a version can only repair it.
+    async fn store_version(&self, source: &RecipeSource) -> Result<CatalogEntry, Error> {
+        let entry = CatalogEntry::from_source(source).map_err(RecipeError::Invalid)?;
+        let key = keys::recipe(&entry.version);
+        let body = json!(source).to_string().into();
+        self.objects.put(self.bucket, &key, body, "application/json").await?;
+        Ok(entry)
+    }
+
+    fn parse_catalog(&self, json: &[u8]) -> Result<Catalog, Error> {
+        serde_json::from_slice(json).map_err(|error| {
+            let problem = format!("s3://{}/{RECIPE_CATALOG} is damaged: {error}", self.bucket);
+            Error::refused(problem, "restore it, or run `vpctl recipes delete-damaged`")
+        })
+    }
+
+    /// Repeats `change` if somebody else has written the catalog in the meantime.
+    async fn update_catalog<T>(
+        &self,
+        change: impl AsyncFn(&mut Catalog) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let Self { objects, bucket } = self;
+        loop {
+            let (old_json, etag) = objects.find(bucket, RECIPE_CATALOG).await?.unzip();
+            let mut catalog = match old_json {
+                Some(json) => self.parse_catalog(&json)?,
+                None => Catalog::default(),
+            };
+            let outcome = change(&mut catalog).await?;
+
+            let body = json!(catalog).to_string().into();
+            let is_written = objects.put_if(bucket, RECIPE_CATALOG, etag.as_deref(), body).await?;
+            // S3 also refuses the repetition of a write whose response was lost.
+            if is_written || objects.read(bucket, RECIPE_CATALOG).await? == Some(catalog) {
+                return Ok(outcome);
+            }
+        }
+    }
+}
