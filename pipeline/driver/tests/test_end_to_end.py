@@ -209,7 +209,7 @@ def replace_suspended_driver(
     os.killpg(first_driver.pid, signal.SIGCONT)
     assert first_driver.wait(120) == 3
     wait_until("the long job", lambda: region.read_final_result(job), 600)
-    assert json.loads(region.read_object("driver/checkpoints/2/seeded.json")) == {"from": 1}
+    assert json.loads(region.read_object("driver/checkpoints/2/seeded.json")) == {"source": 1}
     return second_driver, short_job, job
 
 

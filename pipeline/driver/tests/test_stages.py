@@ -1,6 +1,8 @@
 """An upload's way through its stages: success, retries, the fallback, and cancellation."""
 
 import json
+from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -10,6 +12,8 @@ from vpdriver import keys
 from vpdriver.progress import Demand
 from vpdriver.records import TaskState
 from vpdriver.transcoder import build_failure
+
+RETRY_CASES = json.loads((Path(__file__).parents[3] / "tests/cases/retries.json").read_text())
 
 
 def test_a_job_goes_through_its_stages_to_the_result() -> None:
@@ -121,6 +125,21 @@ def test_a_job_fails_after_its_last_try_with_a_sentence(
     assert sim.read_result()["reason"].endswith(reason)
     assert sim.started_tasks.count(task) == tries
     assert keys.fallback(JOB) not in sim.store.objects
+
+
+@pytest.mark.parametrize("task", ["gain", "chunk-1", "assemble", "part-0"])
+@pytest.mark.parametrize("case", RETRY_CASES, ids=lambda case: case["state"])
+def test_retries_and_the_fallback_follow_the_cases_that_rust_shares(
+    case: dict[str, Any], task: str
+) -> None:
+    sim = Simulation()
+    sim.add_upload(measurements=[[make_task("gain")]])
+    sim.outcomes["assemble"] = build_success(stages=[[make_task("part-0")]])
+    sim.outcomes["unchunked"] = build_success(finished=FINISHED)
+    sim.outcomes[task] = build_failure(case["state"], "why")
+
+    assert sim.run_to_end()["state"] == ("done" if task in case["falls_back_after"] else "failed")
+    assert sim.started_tasks.count(task) == case["cluster_attempts"]
 
 
 def test_a_traceback_goes_to_the_log_but_not_to_the_owner() -> None:

@@ -8,7 +8,7 @@ only makes it stop sooner. Each generation has its own directory for Spark's che
 from . import events, keys, validation
 from .errors import Fenced
 from .objects import Store, to_json
-from .records import JobResult
+from .records import CheckpointOwner, CheckpointSeed, JobResult
 
 ROOT = "driver/checkpoints/"
 
@@ -57,7 +57,7 @@ def check(store: Store, generation: int) -> None:
 
 def take_directory(store: Store, generation: int, holder: str) -> None:
     """Creates this generation's checkpoint directory, which fences lower ones. Raises Fenced."""
-    owner = {"generation": generation, "holder": holder}
+    owner = CheckpointOwner(generation=generation, holder=holder)
     store.put_if_absent(f"{ROOT}{generation}/owner.json", to_json(owner))
     check(store, generation)
 
@@ -71,7 +71,7 @@ def seed_directory(store: Store, generation: int) -> str:
     if not store.exists(directory + "seeded.json"):
         lower = (other for other in list_generations(store) if other < generation)
         source = next((other for other in lower if _copy(store, f"{ROOT}{other}/", directory)), 0)
-        store.put_if_absent(directory + "seeded.json", to_json({"from": source}))
+        store.put_if_absent(directory + "seeded.json", to_json(CheckpointSeed(source=source)))
     return directory
 
 

@@ -119,6 +119,30 @@ class ItemPage(TypedDict):
     items: list[ListedItem]
 
 
+@final
+class BrokerList(TypedDict):
+    brokers: list[str]
+    revision: int
+
+
+@final
+class CheckpointOwner(TypedDict):
+    generation: int
+    holder: str
+
+
+@final
+class CheckpointSeed(TypedDict):
+    source: int
+
+
+@final
+class Fallback(TypedDict):
+    cause: NotRequired[str | None]
+    state: TaskState
+    task: str
+
+
 # The record `result.json`: the state of the job, and its outputs.
 @final
 class JobResult(TypedDict):
@@ -440,6 +464,14 @@ TaskState = Literal[
 
 ITEMS_PER_PAGE = 1000
 MAX_CONSECUTIVE_FAILURES = 100
+MAX_FAILURES: dict[TaskState, int] = {
+    "fatal": 1,
+    "failed": 3,
+    "crashed": 3,
+    "hung": 3,
+    "broken": 3,
+    "exhausted": 6,
+}
 
 ASSEMBLE_TASK: Task = {
   "name": "assemble",

@@ -8,19 +8,10 @@ from dataclasses import dataclass
 from enum import Enum, auto
 
 from .health import Check, Verdict
-from .records import TaskState
+from .records import MAX_FAILURES, TaskState
 
-# A task is given up when it has ended this often in one state on sound workers. Other states are
-# retried for ever.
-MAX_FAILURES: dict[TaskState, int] = {
-    "fatal": 1,
-    "failed": 3,
-    "crashed": 3,
-    "hung": 3,
-    "broken": 3,
-    "exhausted": 6,
-}
-# This limit needs no canaries, because a video that fills the disk makes each worker leave first.
+# MAX_FAILURES counts only failures on sound workers. This limit needs no canaries, because a video
+# that fills the disk makes each worker leave first.
 MAX_UNCONFIRMED_FAILURES = 6
 MAX_BACKOFF_S = 10.0
 

@@ -5,7 +5,6 @@ During each `await`, tasks start and end, so the job may change its stage, end o
 
 import heapq
 import math
-from dataclasses import asdict
 
 from . import events, keys, stalls, tracing, validation
 from .broadcast import BroadcastJob
@@ -16,9 +15,9 @@ from .event_loop import EventLoop, in_thread
 from .job import Job, Stage
 from .log import log
 from .objects import Store, to_json
-from .records import Progress, Segment
+from .records import Fallback, Progress, Segment
 from .registry import POLL_EVERY_S, Registry
-from .upload import Fallback, UploadJob
+from .upload import UploadJob
 
 REPORT_EVERY_S = 1.0
 # A driver that dies loses the spans of this time.
@@ -248,10 +247,10 @@ class Supervisor:
             log("spans not saved", job=job.id, cause=str(error))
 
     async def _fall_back(self, job: UploadJob, fallback: Fallback) -> None:
-        await in_thread(self.store.put_if_absent, keys.fallback(job.id), to_json(asdict(fallback)))
-        log("falling back to an unchunked transcode", job=job.id, **asdict(fallback))
-        if fallback.state == "broken":
-            events.record("chunks discarded", job.id, str(fallback.cause))
+        await in_thread(self.store.put_if_absent, keys.fallback(job.id), to_json(fallback))
+        log("falling back to an unchunked transcode", job=job.id, **fallback)
+        if fallback["state"] == "broken":
+            events.record("chunks discarded", job.id, str(fallback["cause"]))
 
         self.dispatcher.cancel_all(job, self.loop.now)
         job.fall_back()

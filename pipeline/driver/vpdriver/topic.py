@@ -2,14 +2,15 @@
 
 import re
 import socket
-from typing import Any, TypedDict
+from typing import Any
 
 from pyspark.sql import SparkSession
 
-from . import validation
+from . import keys, validation
 from .blocks import PARTITIONS, TOPIC
 from .errors import Interrupted
 from .objects import Store
+from .records import BrokerList
 from .settings import Settings
 
 # These two are those of roles/kafka/.
@@ -28,12 +29,6 @@ CLIENT_OPTIONS = {
     "socket.connection.setup.timeout.ms": "1500",
     "socket.connection.setup.timeout.max.ms": "3000",
 }
-
-
-class Brokers(TypedDict):
-    """The record `kafka/brokers.json` in the cluster's bucket."""
-
-    brokers: list[str]
 
 
 def prepare(spark: SparkSession, settings: Settings) -> str:
@@ -65,7 +60,7 @@ def _read_names(hosts_file: str) -> list[str]:
 
 def _read_brokers(settings: Settings) -> list[str]:
     store = Store(settings.s3_endpoint, settings.region, settings.cluster_bucket)
-    record = validation.read_or_discard(store, "kafka/brokers.json", Brokers)
+    record = validation.read_or_discard(store, keys.BROKERS, BrokerList)
     addresses = record["brokers"] if record else []
     return [address for address in addresses if re.fullmatch(r"[\w.\-]+:\d+", address)]
 

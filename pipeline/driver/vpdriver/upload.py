@@ -6,23 +6,13 @@ loudness ──> chunks ──> assemble ──> as in job.py
 """
 
 from collections import deque
-from dataclasses import dataclass
 
 from .job import MIN_TASK_COST_S, Job, Stage
-from .records import JobResult, Plan, Task, Tasks, TaskState
+from .records import Fallback, JobResult, Plan, Task, Tasks, TaskState
 from .stalls import Stall
 
 # An unchunked video up to this duration is transcoded quickly, so it may take the last free core.
 SHORT_VIDEO_S = 60
-
-
-@dataclass(frozen=True)
-class Fallback:
-    """The record `fallback.json`, which says why the chunks were given up."""
-
-    task: str
-    state: TaskState
-    cause: str | None
 
 
 class UploadJob(Job):
@@ -71,7 +61,7 @@ class UploadJob(Job):
 
     def give_up_task(self, task_name: str, state: TaskState, reason: str | None) -> None:
         if self._may_succeed_unchunked(state):
-            self.requested_fallback = Fallback(task_name, state, reason)
+            self.requested_fallback = Fallback(task=task_name, state=state, cause=reason)
         else:
             super().give_up_task(task_name, state, reason)
 

@@ -111,6 +111,25 @@ pub enum TaskState {
     Broken,
 }
 
+/// How often a task may end in one state before it is given up.
+pub struct RetryLimit {
+    pub state: TaskState,
+    /// The driver counts only the failures on sound workers.
+    pub cluster: usize,
+    /// `vp-transcode` gives up sooner, because it has no other machine to try.
+    pub local: usize,
+}
+
+/// The driver retries an interrupted task for ever, while a directory has no outages to wait for.
+pub const RETRY_LIMITS: [RetryLimit; 6] = [
+    RetryLimit { state: TaskState::Fatal, cluster: 1, local: 1 },
+    RetryLimit { state: TaskState::Failed, cluster: 3, local: 1 },
+    RetryLimit { state: TaskState::Crashed, cluster: 3, local: 2 },
+    RetryLimit { state: TaskState::Hung, cluster: 3, local: 2 },
+    RetryLimit { state: TaskState::Broken, cluster: 3, local: 3 },
+    RetryLimit { state: TaskState::Exhausted, cluster: 6, local: 6 },
+];
+
 /// The line with which `vp-worker` responds to a request.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Outcome {

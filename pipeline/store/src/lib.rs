@@ -7,6 +7,7 @@
 pub mod audit;
 pub mod backup;
 pub mod batches;
+pub mod driver;
 mod error;
 pub mod jobs;
 mod listing;

@@ -16,7 +16,7 @@ use std::{slice, thread};
 
 use futures::{StreamExt, stream};
 use vp_jobs::records::Submitted;
-use vp_jobs::tasks::{Finished, Outcome, Progress, Request, Task, TaskState};
+use vp_jobs::tasks::{Finished, Outcome, Progress, RETRY_LIMITS, Request, Task, TaskState, Tasks};
 use vp_jobs::{Plan, Recipe, hash, keys};
 
 use super::directory_store::DirectoryStore;
@@ -140,7 +140,7 @@ impl Runner {
     pub async fn run(&self, job: &Job) -> Result<Finished, TaskFailure> {
         if !job.tasks.chunks.is_empty() {
             match self.run_chunked(job).await {
-                Err(failure) if allows_fallback(job, &failure) => {
+                Err(failure) if allows_fallback(&job.tasks, &failure) => {
                     (self.observer)(Event::Fallback(&failure))
                 }
                 result => return result,
@@ -261,30 +261,54 @@ fn build_request(plan: &Plan, task: &Task) -> serde_json::Result<Request> {
     serde_json::from_slice(&serde_json::to_vec(&request)?)
 }
 
-/// These are lower than the driver's limits, because there is no other machine to try, and a
-/// directory has no outages to wait for.
 fn max_attempts(state: TaskState) -> usize {
-    match state {
-        TaskState::Crashed | TaskState::Hung => 2,
-        TaskState::Broken => 3,
-        TaskState::Exhausted => 6,
-        TaskState::Done
-        | TaskState::Failed
-        | TaskState::Fatal
-        | TaskState::Cancelled
-        | TaskState::Interrupted => 1,
-    }
+    RETRY_LIMITS.iter().find(|limit| limit.state == state).map_or(1, |limit| limit.local)
 }
 
 /// Decides whether the unchunked task may succeed where the chunks have not. It needs no less
 /// memory or disk space than a chunk, so it is no remedy for an exhausted machine.
-fn allows_fallback(job: &Job, failure: &TaskFailure) -> bool {
-    let mut chunk_tasks = job.tasks.measurements.iter().flatten().chain(&job.tasks.chunks);
+fn allows_fallback(tasks: &Tasks, failure: &TaskFailure) -> bool {
+    let mut chunk_tasks = tasks.measurements.iter().flatten().chain(&tasks.chunks);
     let is_chunk = chunk_tasks.any(|task| task.name == failure.task);
-    let is_assemble = failure.task == job.tasks.assemble.name;
+    let is_assemble = failure.task == tasks.assemble.name;
     match failure.state {
         TaskState::Failed | TaskState::Broken => is_chunk || is_assemble,
         TaskState::Crashed | TaskState::Hung => is_chunk,
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(serde::Deserialize)]
+    struct Case {
+        state: TaskState,
+        local_attempts: usize,
+        falls_back_after: Vec<String>,
+    }
+
+    #[test]
+    fn retries_and_the_fallback_follow_the_cases_that_the_driver_shares() {
+        let build = |name: &str| Task { name: name.to_owned(), ..Task::unchunked() };
+        let tasks = Tasks {
+            measurements: vec![vec![build("gain")]],
+            chunks: vec![build("chunk-1")],
+            unchunked: Task::unchunked(),
+            assemble: Task::assemble(),
+            has_preview: false,
+        };
+
+        let json = include_str!("../../../../tests/cases/retries.json");
+        let cases: Vec<Case> = serde_json::from_str(json).unwrap();
+        for Case { state, local_attempts, falls_back_after } in cases {
+            assert_eq!(max_attempts(state), local_attempts, "{state:?}");
+            for task in ["gain", "chunk-1", "assemble", "part-0"].map(str::to_owned) {
+                let expected = falls_back_after.contains(&task);
+                let failure = TaskFailure { task, state, reason: String::new(), traceback: None };
+                assert_eq!(allows_fallback(&tasks, &failure), expected, "{failure:?}");
+            }
+        }
     }
 }
