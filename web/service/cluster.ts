@@ -1,10 +1,9 @@
 // The cluster's status for the web app. The leading coordinator writes it to the cluster bucket.
 
 import { log } from "./log.ts";
+import type { RecordStore } from "./record-store.ts";
 import { keys } from "./records.ts";
 import type { ClusterStatus, History, NodeStatus, StatusEvent } from "./records.ts";
-import type { Store } from "./s3.ts";
-import { ClusterHistory } from "./schema.ts";
 import type { Change, Cluster, Health, Instance, Workers } from "./schema.ts";
 
 /** The status is only polled while a browser is connected. */
@@ -149,24 +148,21 @@ function isSame(a: Cluster, b: Cluster | null): boolean {
 export type Listener = (cluster: Cluster) => void;
 
 export class ClusterWatcher {
-  readonly #store: Store;
-  readonly #bucket: string;
+  readonly #records: RecordStore;
   readonly #listeners = new Set<Listener>();
   #status: ClusterStatus | undefined;
   #lastSummary: Cluster | null = null;
   #timer: NodeJS.Timeout | undefined;
   #isFailing = false;
 
-  constructor(store: Store, bucket: string) {
-    this.#store = store;
-    this.#bucket = bucket;
+  constructor(records: RecordStore) {
+    this.#records = records;
   }
 
   /** Returns null if no coordinator has written yet, or if the service runs without a cluster. */
   async read(): Promise<Cluster | null> {
     try {
-      const text = await this.#store.read(this.#bucket, keys.STATUS);
-      this.#status = text === undefined ? undefined : JSON.parse(text);
+      this.#status = await this.#records.read("ClusterStatus", keys.STATUS, () => this.#status);
       this.#isFailing = false;
     } catch (error) {
       // The web app keeps the last status, and marks it when it is outdated.
@@ -177,8 +173,7 @@ export class ClusterWatcher {
   }
 
   async readHistory(): Promise<History> {
-    const text = await this.#store.read(this.#bucket, keys.HISTORY);
-    return text === undefined ? { samples: {} } : ClusterHistory.parse(JSON.parse(text));
+    return (await this.#records.read("History", keys.HISTORY)) ?? { samples: {} };
   }
 
   /** Reports the status now and each change, until the returned function is called. */

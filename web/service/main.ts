@@ -14,6 +14,7 @@ import { JobIndex } from "./job-index.ts";
 import { log } from "./log.ts";
 import { Quota } from "./quota.ts";
 import { listAvailableRecipes } from "./recipes.ts";
+import { RecordStore } from "./record-store.ts";
 import { Store } from "./s3.ts";
 import { readSettings, SettingsError } from "./settings.ts";
 import type { Settings } from "./settings.ts";
@@ -41,7 +42,7 @@ const { redisPrimary, redisReplicas, redisAccess } = settings;
 const signer = new Signer(store, buckets.cluster);
 const accounts = new Accounts(store, buckets, signer);
 const index = new JobIndex(store, buckets, accounts);
-const cluster = new ClusterWatcher(store, buckets.cluster);
+const cluster = new ClusterWatcher(new RecordStore(store, buckets.cluster));
 // The replicas come first, so that the primary is only a fallback.
 const feed = new Feed(
   { servers: [...redisReplicas, redisPrimary ?? ""], access: redisAccess },

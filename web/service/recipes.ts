@@ -2,8 +2,9 @@
 // change applies at once.
 
 import { ApiError } from "./api-error.ts";
+import { RecordStore, refuseDamaged } from "./record-store.ts";
 import { DEFAULT_RECIPE, keys } from "./records.ts";
-import type { Catalog, CatalogEntry } from "./records.ts";
+import type { CatalogEntry } from "./records.ts";
 import type { Store } from "./s3.ts";
 
 /**
@@ -14,16 +15,16 @@ export async function listAvailableRecipes(
   store: Store,
   buckets: { cluster: string; results: string },
 ): Promise<CatalogEntry[]> {
-  const [json, areCaptionsOn] = await Promise.all([
-    store.read(buckets.cluster, keys.RECIPE_CATALOG),
+  const [catalog, areCaptionsOn] = await Promise.all([
+    new RecordStore(store, buckets.cluster).read("Catalog", keys.RECIPE_CATALOG, refuseDamaged),
     store.head(buckets.results, keys.CAPTIONS),
   ]);
-  if (!json) {
+  if (!catalog) {
     throw new ApiError(503, "no-recipes", "The cluster has no recipes. Ask your administrator.");
   }
 
   // An added recipe overrides a shipped one, because a Map keeps the last value of each key.
-  const { shipped, added } = JSON.parse(json) as Catalog;
+  const { shipped, added } = catalog;
   const byName = new Map([...shipped, ...added].map((recipe) => [recipe.name, recipe]));
 
   const rank = (recipe: CatalogEntry) => (recipe.name === DEFAULT_RECIPE ? 0 : 1);

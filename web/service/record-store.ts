@@ -1,4 +1,4 @@
-// Reads and writes the records under `web/` in the cluster's bucket. pipeline/store defines them.
+// Reads and writes the records in the cluster's bucket. pipeline/store defines them.
 
 import { z } from "zod";
 import { ApiError } from "./api-error.ts";

@@ -304,16 +304,10 @@ export const Cluster = Health.extend({
   changes: z.array(Change).describe("newest first"),
 });
 
-const Sample = z.object({
-  work_s: z.number().nullable().describe("peak CPU time of the unfinished tasks; null: unknown"),
-  workers: z.number().nullable().describe("peak number of ready workers; null: unknown"),
-  failures: z.number().describe("nodes that ended in service, and processes that exited or hung"),
-  failed_jobs: z.number(),
-});
-
-export const ClusterHistory = z.object({
-  samples: z.record(z.string(), Sample).describe("by the minute's Unix time in milliseconds"),
-});
+export const ClusterHistory = schemas.History.describe(
+  "By each minute's Unix time in milliseconds: the peak of waiting work and of ready workers, " +
+    "which is null if unknown, and the failures of nodes, processes and jobs.",
+);
 
 export const ErrorBody = z.object({
   code: z.string(),
@@ -345,6 +339,5 @@ export type Workers = z.infer<typeof Workers>;
 export type Cluster = z.infer<typeof Cluster>;
 export type Alarm = z.infer<typeof Alarm>;
 export type Health = z.infer<typeof Health>;
-export type Sample = z.infer<typeof Sample>;
 export type ClusterHistory = z.infer<typeof ClusterHistory>;
 export type ErrorBody = z.infer<typeof ErrorBody>;

@@ -285,6 +285,17 @@ test("everybody can watch a video of `shared`, and nobody can change it", async 
   assert.equal((await request("GET", `/api/jobs/${done.id}/files/360p.mp4`)).status, 303);
 });
 
+test("a damaged status keeps the last one, and a damaged history is empty", async () => {
+  const api = createApiClient(harness.url, await harness.createAdmin("dora"));
+  for (const status of [buildStatus(Date.now()), { nodes: 7 }]) {
+    await harness.put(buckets.cluster, "status.json", JSON.stringify(status));
+    assert.equal((await api.request("GET", "/api/cluster")).body.instances, 6);
+  }
+
+  await harness.put(buckets.cluster, "history.json", "{");
+  assert.deepEqual((await api.request("GET", "/api/cluster/history")).body, { samples: {} });
+});
+
 test("only administrators see instances, and a demotion also ends their event stream", async () => {
   await harness.put(buckets.cluster, "status.json", JSON.stringify(buildStatus(Date.now())));
   const cookie = await harness.createAdmin("ada");

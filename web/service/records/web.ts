@@ -194,8 +194,114 @@ export interface WebhookDelivery {
   next_unix_ms?: number | null;
 }
 
+export type Health =
+  "healthy" | "degraded" | "no_tolerance" | "quorum_lost";
+
+export type Lifecycle =
+  "ready" | "draining" | "lost" | "fenced";
+
+export interface ClusterStatus {
+  alarms: AlarmStatus[];
+  coordinators: CoordinatorStatus[];
+  events: StatusEvent[];
+  health: Health;
+  jobs_blocked?: string | null;
+  kubernetes_parts: string[];
+  leader: number;
+  leader_since_unix_ms: number;
+  nodes: NodeStatus[];
+  reasons: string[];
+  tolerates: number;
+  workers?: WorkersStatus | null;
+  written_unix_ms: number;
+}
+
+export interface AlarmStatus {
+  code: string;
+  subject: string;
+  text: string;
+}
+
+export interface CoordinatorStatus {
+  answers: boolean;
+  instance?: string | null;
+  number: number;
+  zone: string;
+}
+
+export interface WorkersStatus {
+  booting: number;
+  instance_type: string;
+  leaving: number;
+  max: number;
+  min: number;
+  ready: number;
+  unhealthy: number;
+}
+
+export interface NodeStatus {
+  address: string;
+  instance: string;
+  is_leaving: boolean;
+  lifecycle: Lifecycle;
+  slots: SlotStatus[];
+  zone: string;
+}
+
+export interface SlotStatus {
+  healthy: boolean;
+  name: string;
+}
+
+export interface StatusEvent {
+  code: string;
+  revision: number;
+  subject: string;
+  summary?: string | null;
+  unix_ms: number;
+}
+
+export interface Sample {
+  failed_jobs: number;
+  failures: number;
+  work_s?: number | null;
+  workers?: number | null;
+}
+
+export interface History {
+  samples: Record<string, Sample>;
+}
+
+// The record `recipes/catalog.json`, which lists the recipes that new jobs can use.
+export interface Catalog {
+  // Operators have added these. Each overrides a shipped recipe of the same name.
+  added: CatalogEntry[];
+  // Each deployment replaces these with the recipes of its release.
+  shipped: CatalogEntry[];
+}
+
+// The current version of a recipe, and what a menu needs to know about it.
+export interface CatalogEntry {
+  has_captions: boolean;
+  name: string;
+  summary: string;
+  // The SHA-256 under which the recipe's source is stored.
+  version: string;
+}
+
 export interface RecordTypes {
   WebhookDelivery: WebhookDelivery;
+  ClusterStatus: ClusterStatus;
+  AlarmStatus: AlarmStatus;
+  CoordinatorStatus: CoordinatorStatus;
+  WorkersStatus: WorkersStatus;
+  NodeStatus: NodeStatus;
+  SlotStatus: SlotStatus;
+  StatusEvent: StatusEvent;
+  Sample: Sample;
+  History: History;
+  Catalog: Catalog;
+  CatalogEntry: CatalogEntry;
   ApiToken: ApiToken;
   AuditEntry: AuditEntry;
   CachedSum: CachedSum;
