@@ -57,6 +57,7 @@ impl From<vp_store::Error> for DeployError {
         match error {
             vp_store::Error::Invalid(reason) => Self::Setting(reason),
             vp_store::Error::Refused { problem, advice } => Self::WithAdvice { problem, advice },
+            vp_store::Error::Recipe(error) => Self::Recipe(error),
             vp_store::Error::S3(error) => Self::Store(error),
         }
     }

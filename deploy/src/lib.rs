@@ -26,7 +26,6 @@ mod names;
 #[cfg(any(test, feature = "iam"))]
 mod permissions;
 mod progress;
-pub mod recipes;
 mod recovery;
 mod release;
 mod roles;

@@ -6,6 +6,7 @@ use std::path::Path;
 use vp_aws::error::CloudError;
 use vp_aws::s3::StoreError;
 use vp_deploy::DeployError;
+use vp_jobs::recipe::RecipeError;
 
 /// The command failed, no coordinator answers, or a job failed.
 pub const EXIT_FAILED: u8 = 1;
@@ -60,11 +61,24 @@ pub enum Failure {
     Malformed { what: String, reason: String },
 }
 
+impl From<RecipeError> for Failure {
+    fn from(error: RecipeError) -> Self {
+        let advice = match error {
+            RecipeError::Unknown { .. } => return Self::Usage(error.to_string()),
+            RecipeError::UnknownVersion { .. } => "store it again with `vpctl recipes add FILE`",
+            RecipeError::Invalid(_) => "use the `vpctl` of the cluster's release, or replace it",
+            _ => return Self::Refused(error.to_string()),
+        };
+        Self::with_advice(error.to_string(), advice)
+    }
+}
+
 impl From<vp_store::Error> for Failure {
     fn from(error: vp_store::Error) -> Self {
         match error {
             vp_store::Error::Invalid(reason) => Self::Usage(reason),
             vp_store::Error::Refused { problem, advice } => Self::WithAdvice { problem, advice },
+            vp_store::Error::Recipe(error) => error.into(),
             vp_store::Error::S3(error) => Self::Store(error),
         }
     }

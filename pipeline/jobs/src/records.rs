@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::JobId;
-use crate::input::{Broadcast, JobInput, Upload, Reference};
+use crate::input::{Broadcast, JobInput, Reference, Upload};
 use crate::keys;
 use crate::live::{self, Live};
 

@@ -16,7 +16,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{Notify, RwLock};
 use vp_aws::s3::ObjectStore;
 use vp_aws::{Endpoints, Session};
-use vp_jobs::input::{BatchItem, Upload, Reference};
+use vp_jobs::input::{BatchItem, Reference, Upload};
 use vp_jobs::location::Location;
 use vp_jobs::records::{Output, Submitted};
 use vp_jobs::tasks::{Outcome, Request, Task, TaskState};

@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use vp_aws::lambdas::Response;
 use vp_ingest::ingest::Outcome;
-use vp_jobs::input::{BatchItem, Upload, Reference};
+use vp_jobs::input::{BatchItem, Reference, Upload};
 use vp_jobs::records::{JobResult, State, Submitted};
 use vp_jobs::{JobId, Plan, keys};
 use vp_store::transcoder::create_transcoder;

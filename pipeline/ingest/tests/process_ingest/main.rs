@@ -41,15 +41,14 @@ use vp_ingest::{
     settings::Settings,
 };
 use vp_jobs::{
-    JobId, Plan,
-    catalog::{Catalog, CatalogEntry},
-    hash, keys,
+    JobId, Plan, hash, keys,
     recipe::RecipeSource,
     records::{JobResult, State},
     tasks::Tasks,
 };
 use vp_media::model::limits::Limits;
 use vp_store::jobs::identify;
+use vp_store::recipes::{Catalog, CatalogEntry};
 use vp_store::transcoder::create_transcoder;
 use vp_testkit::{
     components,

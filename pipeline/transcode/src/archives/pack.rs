@@ -36,7 +36,7 @@ pub struct SpeechArchives {
 
 impl SpeechArchives {
     /// Hashes the archives for the record through which tasks find them.
-    pub fn describe(&self, model: &str) -> std::io::Result<Captions> {
+    pub fn describe(&self, model: &str) -> io::Result<Captions> {
         Ok(Captions {
             model: model.to_owned(),
             model_bytes: self.model.metadata()?.len(),

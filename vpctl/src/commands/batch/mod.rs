@@ -9,9 +9,8 @@ use vp_store::Store;
 use vp_store::batches::{self, BatchState, Draft, Estimate, Sample, Status};
 
 use crate::arguments::{BatchCommand, BatchStartArguments, DEFAULT_FAILURES};
-use crate::commands::cloud::confirm;
 use crate::failure::{EXIT_FAILED, EXIT_INTERRUPTED, Exit, Failure};
-use crate::terminal::{Screen, start_spinner, until_ctrl_c};
+use crate::terminal::{Screen, confirm, start_spinner, until_ctrl_c};
 use crate::view;
 
 pub async fn run(store: &Store, screen: &Screen, command: BatchCommand) -> Exit {
