@@ -18,17 +18,18 @@ const ALLOWED: &str = "
     vp-jobs: vp-media
     vp-sandbox: vp-common
     vp-transcode: vp-common vp-jobs vp-media vp-sandbox
-    vp-worker: vp-aws vp-common vp-jobs vp-transcode
-    vp-kafka: vp-aws vp-common vp-jobs
-    vp-ingest: vp-aws vp-common vp-jobs vp-kafka vp-media vp-transcode vp-worker
-    vp-live: vp-aws vp-common vp-jobs vp-kafka vp-media vp-sandbox vp-transcode vp-worker
-    vp-trace: vp-aws vp-cluster vp-common vp-jobs
-    vp-publish: vp-aws vp-common vp-jobs vp-trace
-    vp-deploy: vp-aws vp-cluster vp-common vp-jobs vp-pki vp-proto
-    vp-localcloud: vp-aws vp-common vp-deploy vp-jobs vp-pki vp-sandbox
+    vp-store: vp-aws vp-cluster vp-common vp-jobs vp-log-shipper vp-media vp-transcode
+    vp-worker: vp-aws vp-common vp-jobs vp-store vp-transcode
+    vp-kafka: vp-aws vp-cluster vp-common vp-jobs
+    vp-ingest: vp-aws vp-common vp-jobs vp-kafka vp-media vp-store vp-transcode
+    vp-live: vp-aws vp-common vp-jobs vp-kafka vp-media vp-sandbox vp-store vp-transcode
+    vp-trace: vp-aws vp-cluster vp-jobs vp-store
+    vp-publish: vp-aws vp-common vp-jobs vp-store vp-trace
+    vp-deploy: vp-aws vp-cluster vp-common vp-jobs vp-pki vp-proto vp-store
+    vp-localcloud: vp-aws vp-common vp-deploy vp-jobs vp-pki vp-sandbox vp-store
     vp-docs: vp-deploy vp-jobs vp-media vp-transcode vpctl
     vpctl: vp-aws vp-cluster vp-common vp-deploy vp-jobs vp-localcloud vp-log-shipper vp-media \
-        vp-pki vp-proto vp-trace vp-transcode vp-worker
+        vp-pki vp-proto vp-store vp-trace vp-transcode
 ";
 
 /// Why `name` may not use `used`.
