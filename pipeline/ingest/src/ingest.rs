@@ -159,8 +159,7 @@ impl Ingester {
         }
 
         let recipes = RecipeStore { objects: &self.store, bucket: &self.settings.cluster_bucket };
-        let version = submitted.recipe_version.as_deref();
-        let recipe = match recipes.load(&submitted.recipe, version).await {
+        let recipe = match recipes.load_for_job(submitted).await {
             Ok(recipe) => recipe,
             Err(vp_store::Error::Recipe(error)) => {
                 let reason = format!("The job cannot be planned: {error}.");

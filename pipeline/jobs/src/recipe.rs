@@ -21,6 +21,8 @@ pub enum RecipeError {
     UnknownVersion { name: String, version: String },
     #[error("there is no function {0:?}; `vpctl functions add DIR` adds it")]
     UnknownFunction(String),
+    #[error("its function {0} was removed; upload the video again with a current recipe")]
+    RemovedFunction(String),
     /// A function does not define what a recipe uses it for.
     #[error("{0}")]
     UnfitFunction(String),

@@ -118,6 +118,7 @@ async fn add(
 async fn remove(store: &Store, screen: &Screen, name: &str) -> Exit {
     RecipeStore::open(store)?.remove_function(name).await?;
 
-    let text = format!("function {name} is removed; jobs and batches that have begun keep it\n");
+    let text =
+        format!("function {name} is removed; running jobs and batches keep it, retries do not\n");
     view::show(screen, &json!({"name": name}), &text)
 }

@@ -24,6 +24,10 @@ pub struct Catalog {
     #[serde(default)]
     #[schemars(skip)]
     pub functions: BTreeMap<String, Function>,
+    /// The earlier versions of each function, which retries may run until it is removed.
+    #[serde(default)]
+    #[schemars(skip)]
+    pub replaced_functions: BTreeMap<String, Vec<Function>>,
 }
 
 /// The current version of a recipe, and what a menu needs to know about it.
@@ -166,6 +170,18 @@ impl Catalog {
         Ok(RecipeSource { functions: recipe.functions, ..source.clone() })
     }
 
+    pub fn set_function(&mut self, name: &str, function: &Function) {
+        let old = self.functions.insert(name.to_owned(), function.clone());
+        let replaced = self.replaced_functions.entry(name.to_owned()).or_default();
+        replaced.extend(old.filter(|old| old != function));
+    }
+
+    /// Whether a new job may run this version of a function.
+    pub fn allows_function(&self, name: &str, version: &Function) -> bool {
+        self.functions.get(name) == Some(version)
+            || self.replaced_functions.get(name).is_some_and(|old| old.contains(version))
+    }
+
     /// Lists the names of the recipes that name a function.
     pub fn list_recipes_with(&self, function: &str) -> Vec<String> {
         let mut entries = self.list();
@@ -181,7 +197,37 @@ impl Catalog {
             let problem = format!("these recipes name the function {name}: {recipes}");
             return Err(Error::refused(problem, "first remove or replace them"));
         }
+        self.replaced_functions.remove(name);
         let removed = self.functions.remove(name);
         removed.map(drop).ok_or_else(|| Error::missing("function", name, "vpctl functions list"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use vp_media::model::function::Interface;
+
+    use super::*;
+
+    #[test]
+    fn a_replaced_function_may_still_run_but_a_removed_one_may_not() {
+        let versions = ["first", "second", "corrected"].map(|code| Function {
+            code_sha256: code.into(),
+            packages_sha256: String::new(),
+            interface: Interface::default(),
+        });
+        let list_allowed = |catalog: &Catalog| {
+            versions.each_ref().map(|version| catalog.allows_function("blur", version))
+        };
+
+        let mut catalog = Catalog::default();
+        catalog.set_function("blur", &versions[0]);
+        catalog.set_function("blur", &versions[1]);
+        assert_eq!(list_allowed(&catalog), [true, true, false]);
+
+        catalog.remove_function("blur").unwrap();
+        assert_eq!(list_allowed(&catalog), [false, false, false]);
+        catalog.set_function("blur", &versions[2]);
+        assert_eq!(list_allowed(&catalog), [false, false, true]);
     }
 }

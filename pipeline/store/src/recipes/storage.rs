@@ -6,6 +6,7 @@ use vp_aws::s3::{ObjectStore, StoreError};
 use vp_jobs::hash;
 use vp_jobs::keys::{self, RECIPE_CATALOG};
 use vp_jobs::recipe::{Function, Recipe, RecipeError, RecipeSource};
+use vp_jobs::records::Submitted;
 
 use super::catalog::{Catalog, CatalogEntry, Change};
 use crate::error::Error;
@@ -51,6 +52,20 @@ impl<'a> RecipeStore<'a> {
             None => &self.find_current(name).await?.version,
         };
         Ok(self.read_source(name, version).await?.parse().map_err(RecipeError::Invalid)?)
+    }
+
+    /// Like [`Self::load`], but refuses a removed function unless a batch has begun with it.
+    pub async fn load_for_job(&self, job: &Submitted) -> Result<Recipe, Error> {
+        let recipe = self.load(&job.recipe, job.recipe_version.as_deref()).await?;
+        if !recipe.functions.is_empty() && job.input.batch_item().is_none() {
+            let catalog = self.read_catalog().await?;
+            for (name, version) in &recipe.functions {
+                if !catalog.allows_function(name, version) {
+                    return Err(RecipeError::RemovedFunction(name.clone()).into());
+                }
+            }
+        }
+        Ok(recipe)
     }
 
     /// `version` may be any text, because it can come from an uploader.
@@ -111,7 +126,7 @@ impl<'a> RecipeStore<'a> {
     ) -> Result<Change, Error> {
         self.update_catalog(async |catalog| {
             let change = catalog.check_function(name, function, may_replace)?;
-            catalog.functions.insert(name.to_owned(), function.clone());
+            catalog.set_function(name, function);
             for recipe in catalog.list_recipes_with(name) {
                 let source = self.read_source(&recipe, &catalog.find(&recipe)?.version).await?;
                 let pinned = catalog.pin_functions(&source)?;
