@@ -280,6 +280,8 @@ fn unavailable(what: &str, error: &reqwest::Error) -> Response {
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
     use super::*;
 
     /// Answers the first request of each connection. It closes the connection when the next one

@@ -133,7 +133,7 @@ mod tests {
             redis_password: Some("p".into()),
             kafka_password: Some("k".into()),
             zookeeper_password: Some("z".into()),
-            ..up::new_record(&options, 20)
+            ..options::new_record(&options, 20)
         };
         let region = Region { record, state: options.state };
         let variables = [fixed(&region), for_redis(&region.record), for_logins(&region)];
