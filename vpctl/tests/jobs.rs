@@ -102,7 +102,7 @@ async fn a_job_can_be_repeated_only_after_its_end() {
         "job": copy, "state": "done", "generation": 1, "outputs": [output], "closed_unix_ms": 2
     });
     let record = objects.read::<Submitted>("results", &keys::submitted(&copy)).await.unwrap();
-    let marker = record.unwrap().outputs_marker(&[serde_json::from_value(output).unwrap()]);
+    let marker = record.unwrap().outputs_marker(3);
     objects.put("results", &marker.unwrap(), "".into(), "text/plain").await.unwrap();
     objects.write_once("results", &keys::closed(&copy), &result).await.unwrap();
     jobs(&["delete", copy.as_str()], 0, &[]);
@@ -233,6 +233,19 @@ async fn damaged_records_hold_up_neither_a_restart_nor_the_closing_of_their_job(
     let missed = restart::list_missed_uploads(&records).await.unwrap();
     assert_eq!(missed.records, ["missed.mp4"]);
     assert!(missed.damaged[0].place.ends_with(&keys::submitted(&damaged)));
+
+    // A job that a driver runs must be cancelled first, and what it has written then counts.
+    objects.delete("results", &keys::result(&running)).await.unwrap();
+    write_result(&running, "processing").await;
+    objects.put("results", &keys::plan(&running), "{".into(), "text/plain").await.unwrap();
+    run(store.vpctl().args(["jobs", "delete", running.as_str()]), 1, &["cancel it first"]);
+
+    objects.put("results", &keys::output(&running, NAME), "123".into(), "video/mp4").await.unwrap();
+    objects.delete("results", &keys::result(&running)).await.unwrap();
+    write_result(&running, "cancelled").await;
+    jobs::close_if_final(objects, "results", &running, ready(Ok(()))).await.unwrap();
+    let markers = objects.list("results", &keys::output_sizes("ada")).await.unwrap();
+    assert!(markers[0].key.ends_with(&format!("{running}-3")));
 
     assert!(jobs::close_if_final(objects, "results", &damaged, ready(Ok(()))).await.unwrap());
     assert!(jobs::read(&records, &damaged).await.unwrap().is_finished());

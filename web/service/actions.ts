@@ -137,7 +137,7 @@ export class JobActions {
 
   async delete(owner: string, id: string): Promise<Job> {
     const job = await this.#getOwned(owner, id);
-    if (!isFinished(job) && !this.#index.isDamaged(id)) {
+    if (!isFinished(job)) {
       throw new ApiError(409, "job-open", "This video is still being processed. Cancel it first.");
     }
     await this.purge(job);
@@ -148,12 +148,13 @@ export class JobActions {
    * Deletes the original, the results, the markers and the records of a job that was just read. It
    * can be repeated after a failure, because the records that identify the job are deleted last.
    */
-  async purge({ job: id, owner, outputs }: Job): Promise<void> {
+  async purge({ job: id, owner }: Job): Promise<void> {
     const { uploads, results, cluster } = this.#buckets;
     const submitted = this.#index.cachedSubmission(id);
     const original = await this.#findOriginal(id);
     // This marker comes first, so that the copy is counted at every moment (quota.ts).
     if (original && isRetry(original.key)) {
+      const outputs = await this.#store.list(results, keys.output(id, ""));
       const bytes = outputs.reduce((sum, output) => sum + output.bytes, original.size);
       const marker = keys.deleted_retry(owner, computeRank(Date.now()), id, String(bytes));
       await this.#store.put(results, marker, "");

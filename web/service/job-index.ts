@@ -77,11 +77,6 @@ export class JobIndex {
     return this.#entries.last(id)?.submitted;
   }
 
-  /** Whether a job that was just read has a damaged record. */
-  isDamaged(id: string): boolean {
-    return Boolean(this.#entries.last(id)?.damaged.length);
-  }
-
   /** Returns the playable segments of a broadcast that was just read. */
   cachedLiveWindow(id: string): Live | undefined {
     return this.#entries.last(id)?.result?.live ?? undefined;

@@ -18,6 +18,8 @@ import type { SharedSettings } from "./shared-settings.ts";
 const RESERVATION_TTL_MS = 3 * 24 * 3600 * 1000;
 /** S3 rounds the expiry of a deleted version up to the next midnight. */
 const BILLED_DAYS = BACKUP_DAYS + 1;
+/** Even the retry of a tiny file costs requests and CPU time, so each counts with a minimum. */
+const MAX_DELETED_RETRIES = 1000;
 const RETRY_AFTER_S = 15;
 /** An owner's newest jobs are always counted. With `SUM_REFRESH_JOBS`, they fit in one listing. */
 const ALWAYS_COUNTED_JOBS = 500;
@@ -81,11 +83,15 @@ export class Quota {
     const quota = await this.readQuotaBytes(owner);
     await this.#updateReservations(owner, async (reservations) => {
       let usage = await this.#computeUsage(owner, reservations);
-      if (quota !== null && usage.bytes + request.bytes > quota && !usage.isExact) {
+      const isLimitedRetry = quota !== null && !request.upload_id;
+      const sumDeleted = () => (isLimitedRetry ? this.#sumDeletedRetries(owner, quota) : 0);
+      let deletedBytes = await sumDeleted();
+      if (quota !== null && usage.bytes + deletedBytes + request.bytes > quota && !usage.isExact) {
         // The cached sums can include deleted videos, so count exactly before refusing.
         const sums = [keys.owned_by(owner), keys.output_sizes(owner)].map(keys.cached_sum);
         await this.#records.delete(sums);
         usage = await this.#computeUsage(owner, reservations);
+        deletedBytes = await sumDeleted();
       }
 
       const { bytes, unfinished } = usage;
@@ -93,7 +99,6 @@ export class Quota {
         const freeBytes = Math.max(0, quota - bytes);
         throw createQuotaError(request.bytes, freeBytes, quota, unfinished.length > 0);
       }
-      const deletedBytes = request.upload_id ? 0 : await this.#sumDeletedRetries(owner);
       if (quota !== null && bytes + deletedBytes + request.bytes > quota) {
         const problem = `Retries that you have deleted use your space for ${BILLED_DAYS} days.`;
         throw new ApiError(413, "too-many-retries", `${problem} Upload the file again instead.`);
@@ -152,12 +157,12 @@ export class Quota {
    * A retry costs its user no bandwidth, so deleted ones count for as long as S3 bills them. Read
    * the usage first, so that a retry that is deleted meanwhile is counted at least once.
    */
-  async #sumDeletedRetries(owner: string): Promise<number> {
+  async #sumDeletedRetries(owner: string, quota: number): Promise<number> {
     // A repeated deletion writes a second marker.
-    const markers = new Map<string, Marker>();
+    const markers = new Map<string, { bytes: number }>();
     for await (const marker of this.#dependencies.index.scanMarkers(keys.deleted_retries(owner))) {
       if (marker.submittedUnixMs < Date.now() - BILLED_DAYS * 24 * 3600 * 1000) break;
-      markers.set(marker.job, marker);
+      markers.set(marker.job, { bytes: Math.max(marker.bytes, quota / MAX_DELETED_RETRIES) });
     }
     return sumBytes([...markers.values()]);
   }

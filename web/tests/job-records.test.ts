@@ -96,7 +96,8 @@ for (const [writer, reader] of [
     assert.equal(await reader.read(id), undefined);
     await assertJob(reader, retry, { state: "uploaded" });
 
-    await closeJob(harness, retry, "done", [{ bytes: 3 }]);
+    await harness.put(buckets.results, keys.output(retry, "unlisted.mp4"), "123");
+    await closeJob(harness, retry, "failed");
     await reader.change("delete", retry);
     const remaining = (await listAllKeys()).filter((key) => !keysBefore.includes(key));
     assert.match(remaining.join(), new RegExp(`^deleted-retries/anna/\\d+-${retry}-10$`));
@@ -121,6 +122,10 @@ for (const [writer, reader] of [
         assert.ok((await runVpctl("jobs", "list")).stderr.includes(`${key} is damaged`));
         assert.equal((await request("GET", "/api/jobs")).body.jobs[0].job, id);
 
+        if (writer === web && record !== "closed") {
+          await web.change("cancel", id);
+          await closeJob(harness, id, "cancelled");
+        }
         await writer.change("delete", id);
         assert.deepEqual(await listAllKeys(), keysBefore);
       }

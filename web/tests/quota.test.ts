@@ -100,7 +100,8 @@ test("a deleted retry counts against further retries for as long as S3 bills it"
 
   // The copy and its result count once each, even if they are deleted twice.
   const { job } = (await retry()).body;
-  await closeJob(harness, job, "done", [{ bytes }]);
+  await harness.put(buckets.results, keys.output(job, "unlisted.mp4"), new Uint8Array(bytes));
+  await closeJob(harness, job, "cancelled");
   await Promise.all([1, 2].map(() => request("DELETE", `/api/jobs/${job}`)));
   await harness.restart();
 
@@ -108,6 +109,16 @@ test("a deleted retry counts against further retries for as long as S3 bills it"
   const codes = responses.map(({ body }) => body.code ?? "ok");
   assert.deepEqual(codes.sort(), ["ok", "too-many-retries", "too-many-retries"]);
   assert.equal((await begin(3 * bytes)).status, 200);
+});
+
+test("a deleted retry counts as at least a thousandth of the quota", async () => {
+  const clip = await submitVideo(harness, "junk.mp4", Date.now(), "tina");
+  await clip.fail("It is not a video.");
+  const { bytes } = (await harness.store.head(buckets.uploads, clip.key))!;
+  const { request } = await createUser("tina", 2 * bytes + 1);
+  const marker = keys.deleted_retry("tina", computeRank(Date.now()), "1".repeat(20), "1");
+  await harness.put(buckets.results, marker, "");
+  assert.equal((await request("POST", `/api/jobs/${clip.id}/retry`)).body.code, "too-many-retries");
 });
 
 test("a user has the default quota, unless an administrator has removed it", async () => {

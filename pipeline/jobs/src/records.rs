@@ -90,10 +90,9 @@ impl Submitted {
         markers
     }
 
-    /// Returns the key of the empty object by which `outputs` count against the owner's quota.
-    pub fn outputs_marker(&self, outputs: &[Output]) -> Option<String> {
+    /// Returns the key of the empty object by which the outputs count against the owner's quota.
+    pub fn outputs_marker(&self, bytes: u64) -> Option<String> {
         let owner = self.input.owner();
-        let bytes = outputs.iter().map(|output| output.bytes).sum();
         if !keys::is_owner(owner) || bytes == 0 {
             return None;
         }

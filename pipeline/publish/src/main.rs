@@ -6,11 +6,11 @@ mod feed;
 use anyhow::Context as _;
 use lambda_runtime::{LambdaEvent, service_fn};
 use vp_aws::Session;
-use vp_aws::s3::{ObjectStore, StoreError};
+use vp_aws::s3::ObjectStore;
 use vp_common::clock::unix_ms;
 use vp_jobs::event::{self, Batch};
 use vp_jobs::keys;
-use vp_store::{Error, jobs};
+use vp_store::jobs;
 use vp_trace::TraceStore;
 
 use feed::Feed;
@@ -71,10 +71,6 @@ async fn close_jobs(traces: &TraceStore<'_>, keys: &[String]) -> Result<(), lamb
         match jobs::close_if_final(traces.store, traces.results_bucket, &job, save_trace).await {
             Ok(false) => {}
             Ok(true) => tracing::info!(key, "result is final"),
-            // Repeating would not help. The driver writes the result again, or raises an alarm.
-            Err(Error::S3(StoreError::Malformed { reason, .. })) => {
-                tracing::warn!(key, reason, "a damaged record is ignored");
-            }
             Err(error) => {
                 tracing::error!(key, %error, "closing the job will be repeated");
                 result = Err(format!("publish {key}: {error}").into());

@@ -8,8 +8,8 @@ use vp_jobs::input::Upload;
 use vp_jobs::records::{CancelRequest, LAST_UNIX_MS, Submitted};
 use vp_jobs::{JobId, keys};
 
-use super::job::Job;
-use super::reading::CONCURRENT_REQUESTS;
+use super::job::{Job, JobState};
+use super::reading::{CONCURRENT_REQUESTS, measure_outputs};
 use super::submission::{describe_upload, identify, register};
 use crate::{Error, Store};
 
@@ -49,13 +49,14 @@ pub async fn retry(store: &Store, job: &Job) -> Result<(JobId, String), Error> {
 pub async fn delete(store: &Store, job: &Job) -> Result<(), Error> {
     let Store { objects, uploads, results, .. } = store;
     let id = &job.job;
-    if job.damaged.is_empty() {
+    // Damage can keep a job from ending, but a driver that runs it would go on writing.
+    if job.damaged.is_empty() || job.state == JobState::Processing {
         require_finished(job)?;
     }
 
     if let Some(Upload { key, size, .. }) = find_original(store, job).await? {
         if is_retry(key) {
-            let bytes = size + job.outputs.iter().map(|output| output.bytes).sum::<u64>();
+            let bytes = size + measure_outputs(objects, results, id).await?;
             let marker = keys::deleted_retry(keys::owner(key), LAST_UNIX_MS - unix_ms(), id, bytes);
             objects.put(results, &marker, Vec::new().into(), "text/plain").await?;
         }
@@ -65,7 +66,7 @@ pub async fn delete(store: &Store, job: &Job) -> Result<(), Error> {
     // These two go last, so that the job stays listed and closed and an interrupted deletion can be
     // repeated.
     let last_keys = [keys::submitted(id), keys::closed(id)];
-    let prefixes = [keys::output(id, ""), keys::work(id), keys::records(id)];
+    let prefixes = [keys::output(id, ""), keys::work(id), keys::records(id), keys::open(id)];
     let counted = job.submitted.iter().filter(|record| keys::is_owner(record.input.owner()));
     for prefix in prefixes.into_iter().chain(counted.map(Submitted::outputs_prefix)) {
         let listed = objects.list(results, &prefix).await?;

@@ -8,6 +8,7 @@ use vp_common::clock::unix_ms;
 use vp_jobs::records::{JobResult, Manifest, Output, State, Submitted};
 use vp_jobs::{JobId, keys};
 
+use super::reading::measure_outputs;
 use crate::Error;
 
 /// A record with all its fields, including those that this release does not know.
@@ -47,7 +48,8 @@ pub async fn close_if_final(
 ) -> Result<bool, Error> {
     let key = keys::result(job);
     let damaged = |reason| StoreError::Malformed { place: format!("{bucket}/{key}"), reason };
-    let Some(record) = objects.read::<Record>(bucket, &key).await? else { return Ok(false) };
+    // The driver replaces a result that is not even JSON, which causes another event.
+    let Some(record) = objects.read_intact::<Record>(bucket, &key).await? else { return Ok(false) };
     let result = JobResult::deserialize(&record).map_err(|error| damaged(error.to_string()))?;
     if result.job != *job {
         return Err(damaged(format!("it has the wrong job id {}", result.job)).into());
@@ -61,9 +63,7 @@ pub async fn close_if_final(
             return Err(Error::Invalid(format!("{key} is not the output {name} of {bytes} bytes")));
         }
     }
-    if result.state == State::Done {
-        publish_outputs(objects, bucket, result).await?;
-    }
+    publish_outputs(objects, bucket, result).await?;
 
     // The trace comes first, so that whoever sees the job closed can read it.
     let trace_result = save_trace.await;
@@ -83,16 +83,18 @@ pub async fn close_if_final(
 async fn publish_outputs(
     objects: &ObjectStore,
     bucket: &str,
-    JobResult { job, outputs, .. }: JobResult,
+    JobResult { job, state, outputs, .. }: JobResult,
 ) -> Result<(), StoreError> {
     let submitted = objects.read_intact::<Submitted>(bucket, &keys::submitted(&job)).await?;
     let Some(submitted) = submitted else { return Ok(()) };
-    if let Some(marker) = submitted.outputs_marker(&outputs) {
+    if let Some(marker) = submitted.outputs_marker(measure_outputs(objects, bucket, &job).await?) {
         objects.put(bucket, &marker, Bytes::new(), "text/plain").await?;
     }
 
-    let manifest = Manifest { job, source: submitted.input, recipe: submitted.recipe, outputs };
-    objects.write_once(bucket, &keys::manifest(&manifest.job), &manifest).await?;
+    if state == State::Done {
+        let manifest = Manifest { job, source: submitted.input, recipe: submitted.recipe, outputs };
+        objects.write_once(bucket, &keys::manifest(&manifest.job), &manifest).await?;
+    }
     Ok(())
 }
 

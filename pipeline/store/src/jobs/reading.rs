@@ -37,15 +37,16 @@ pub async fn read(store: &Store, id: &JobId) -> Result<Job, StoreError> {
 }
 
 async fn read_records(store: &Store, id: &JobId) -> Result<Records, StoreError> {
-    let listed = store.objects.list(&store.results, &keys::records(id)).await?;
-    let find = |key: String| listed.iter().find(|object| object.key == key);
+    let prefix = keys::records(id);
     let is_final = |closed: &Closed| closed.result.job == *id && closed.result.state.is_final();
-    let (submitted, plan, result, mut closed) = tokio::try_join!(
+    let (listed, submitted, plan, result, mut closed) = tokio::try_join!(
+        store.objects.list(&store.results, &prefix),
         read_submission(store, id),
         read_record(store, keys::plan(id), |plan: &Plan| plan.job == *id),
         read_record(store, keys::result(id), |result: &JobResult| result.job == *id),
         read_record(store, keys::closed(id), is_final),
     )?;
+    let find = |key: String| listed.iter().find(|object| object.key == key);
 
     // Nothing writes this record again, so the job is over, and a retry is the way to a result.
     if closed.damage.is_some()
@@ -146,10 +147,7 @@ pub async fn find_by_prefix(store: &Store, name: &str) -> Result<Job, Error> {
         objects.iter().filter_map(|object| Some(keys::parse_record(&object.key)?.0)).collect();
     ids.dedup();
     match ids.len() {
-        0 => Err(Error::refused(
-            format!("job {name} does not exist"),
-            "`vpctl jobs list` lists the existing ones",
-        )),
+        0 => Err(Error::missing("job", name, "vpctl jobs list")),
         1 => Ok(read(store, &ids[0]).await?),
         count => {
             Err(Error::Invalid(format!("{count} jobs begin with {name}: use a longer prefix")))
@@ -169,6 +167,17 @@ pub async fn list(store: &Store, limit: usize) -> Result<Listing<Job>, StoreErro
     jobs.retain(|job| job.submitted.is_some() || !job.damaged.is_empty());
     let damaged = jobs.iter().flat_map(|job| job.damaged.clone()).collect();
     Ok(Listing { records: jobs, damaged })
+}
+
+/// Adds up the stored outputs, including those that a failed or cancelled job has left behind.
+pub(super) async fn measure_outputs(
+    objects: &ObjectStore,
+    results: &str,
+    id: &JobId,
+) -> Result<u64, StoreError> {
+    let stored = objects.list(results, &keys::output(id, "")).await?;
+    let outputs = stored.iter().filter(|object| object.key != keys::manifest(id));
+    Ok(outputs.map(|object| object.size).sum())
 }
 
 /// Lists the jobs that `publish` has yet to close.
