@@ -124,7 +124,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::region::{UpOptions, up};
+    use crate::region::{UpOptions, options};
 
     fn names() -> Vec<&'static str> {
         let mut options = UpOptions::new("dev", "/tmp/x".into());
