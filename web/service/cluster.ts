@@ -84,16 +84,21 @@ function groupInstancesByZone(status: ClusterStatus): Map<string, Instance[]> {
   return zones;
 }
 
-/** Many slots start and stop with each instance, and they would crowd out all other changes. */
-function isRoutine({ code, subject }: StatusEvent, kubernetesParts: string[]): boolean {
+/** These events come with each planned start or end of an instance, and would hide failures. */
+function isRoutine({ code, subject }: StatusEvent, status: ClusterStatus): boolean {
+  if (code === "node_fenced") {
+    return status.events.some(
+      (event) => event.code === "node_leaving" && event.subject === subject,
+    );
+  }
   const isStartOrStop = code === "slot_healthy" || code === "slot_released";
-  return isStartOrStop && [WORKER_ROLE, ...kubernetesParts].includes(getRole(subject));
+  return isStartOrStop && [WORKER_ROLE, ...status.kubernetes_parts].includes(getRole(subject));
 }
 
 function listRecentChanges(status: ClusterStatus): Change[] {
   const changes: Change[] = [];
   for (const event of status.events.toReversed()) {
-    if (!event.summary || isRoutine(event, status.kubernetes_parts)) continue;
+    if (!event.summary || isRoutine(event, status)) continue;
     const text = `${shortenInstanceIds(event.summary)}.`;
     changes.push({ unix_ms: event.unix_ms, subject: shortenInstanceIds(event.subject), text });
   }

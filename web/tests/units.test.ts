@@ -171,7 +171,6 @@ test("the recent changes are the coordinators' major events, newest first", () =
       "kafka-2 got a larger disk.",
       "etcd-2 hung, and was killed.",
       "kafka-2 became healthy on i-0f1a7.",
-      "i-0f1a7 joined the cluster.",
       "i-07c41 was terminated.",
       "i-07c41 stopped responding.",
       "coordinator 2 became the leader.",
@@ -193,7 +192,6 @@ test("a worker that leaves is no failure, and its slot does not move", () => {
     changes.map(({ subject, text }) => `${subject} ${text}`),
     [
       "workers scaled from 2 to 5.",
-      "i-0e103 was terminated.",
       "workers scaled from 4 to 2.",
       "coordinator 2 became the leader.",
     ],

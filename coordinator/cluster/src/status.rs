@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
 
 use crate::health::Health;
-use crate::model::{EventKind, Lifecycle};
+use crate::model::{EventKind, Leave, Lifecycle};
 
 /// The record `status.json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -116,7 +116,8 @@ fn skip_unknown_event<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Even
 /// Words an event for the web app's recent changes and for a job's timeline, unless it is minor.
 pub fn summarize(kind: &EventKind) -> Option<String> {
     Some(match kind {
-        EventKind::NodeJoined { .. } => "joined the cluster".to_owned(),
+        // The group's own event stands for all the nodes that join or leave when it scales.
+        EventKind::NodeLeaving { why: Leave::ScaleIn } => return None,
         EventKind::NodeLeaving { why } => format!("is leaving, because {why}"),
         EventKind::NodeLost { .. } => "stopped responding".to_owned(),
         EventKind::NodeFenced { .. } => "was terminated".to_owned(),

@@ -37,6 +37,7 @@ fn only_major_events_have_a_summary() {
             Some("began to change to t3.large with ami-1"),
         ),
         (json!({"kind": "slot_releasing"}), None),
+        (json!({"kind": "node_leaving", "why": "scale_in"}), None),
     ] {
         assert_eq!(summarize(&parse(&event).kind.unwrap()).as_deref(), expected);
     }

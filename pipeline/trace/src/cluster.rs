@@ -85,9 +85,9 @@ fn describe(subject: &str, kind: &EventKind) -> Option<String> {
     let can_delay_jobs = is_pipeline_slot || role == WORKER_ROLE;
 
     match kind {
-        EventKind::NodeJoined { .. }
-        | EventKind::NodeLeaving { .. }
-        | EventKind::NodeLost { .. }
+        EventKind::NodeJoined { .. } => Some("joined the cluster".to_owned()),
+        EventKind::NodeLeaving { why } => Some(format!("is leaving, because {why}")),
+        EventKind::NodeLost { .. }
         | EventKind::NodeFenced { .. }
         | EventKind::GroupScaled { .. } => summarize(kind),
         // Its summary would name an instance to the job's owner.

@@ -91,7 +91,7 @@ export function buildStatus(nowUnixMs: number, workers = 0): ClusterStatus {
       event(60, LOST, "node_lost", "stopped responding"),
       event(60, LOST, "node_fenced", "was terminated"),
       event(58, "kafka-2", "slot_unassigned"),
-      event(46, NEW, "node_joined", "joined the cluster"),
+      event(46, NEW, "node_joined"),
       event(40, "kafka-2", "slot_healthy", `became healthy on ${NEW}`),
       ...kubernetesSlots.map((part) => event(35, part, "slot_healthy", `became healthy on ${NEW}`)),
       event(30, "etcd-2", "slot_hung", "hung, and was killed"),
@@ -123,6 +123,7 @@ export function buildScalingStatus(nowUnixMs: number): ClusterStatus {
     },
     events: [
       event(4, "workers", "group_scaled", "scaled from 4 to 2"),
+      event(4, left.instance, "node_leaving"),
       event(3, "spark-worker-7", "slot_released", `was stopped on ${left.instance}`),
       event(2, left.instance, "node_fenced", "was terminated"),
       event(1, "workers", "group_scaled", "scaled from 2 to 5"),
