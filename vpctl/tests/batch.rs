@@ -278,7 +278,14 @@ async fn a_damaged_record_hides_no_other_batch_or_failure() {
     assert_eq!(status["failures"], json!([failure]));
 
     library.put("results", &keys::batch_progress(id), "damaged").await;
-    assert_eq!(library.batch(&["list"], 0, &[&keys::batch_progress(id)])[0]["recipe"], "web");
+    let list = || library.batch(&["list"], 0, &[&keys::batch_progress(id)]);
+    assert_eq!(list()[0]["state"], "running");
+
+    library.store.objects.delete("results", &keys::open_batch(id)).await.unwrap();
+    assert_eq!(list()[0]["recipe"], "web");
+    for command in ["show", "cancel"] {
+        library.batch(&[command, id], 1, &["vpctl batch delete"]);
+    }
 }
 
 #[tokio::test]

@@ -157,6 +157,9 @@ async fn damaged_recipes_and_captions_are_named_and_can_be_replaced() {
     run(&mut build_add_command(&store, "own.yaml", 20), 0, &[]);
     let version = RecipeSource::read(&store.directory.path().join("own.yaml")).unwrap().version();
     damage("cluster", &keys::recipe(&version), &["recipes", "show", "own"]).await;
+    let recipes = RecipeStore { objects: &store.objects, bucket: "cluster" };
+    let error = recipes.load("own", None).await.unwrap_err();
+    assert!(matches!(error, vp_store::Error::Recipe(_)), "a job would not fail: {error}");
     succeed(&store, &["recipes", "add", "own.yaml"]);
     assert!(succeed(&store, &["recipes", "delete-damaged"]).contains("not damaged"));
     assert_eq!(succeed(&store, &["recipes", "show", "own"]), build_yaml(20));

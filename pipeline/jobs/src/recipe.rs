@@ -19,6 +19,8 @@ pub enum RecipeError {
     Unknown { name: String, known: String },
     #[error("the recipe {name:?} has no version {version:?}")]
     UnknownVersion { name: String, version: String },
+    #[error("{key} is damaged, so the recipe {name:?} must be added again")]
+    Damaged { name: String, key: String },
     #[error("there is no function {0:?}; `vpctl functions add DIR` adds it")]
     UnknownFunction(String),
     #[error("its function {0} was removed; upload the video again with a current recipe")]

@@ -11,6 +11,7 @@ mod storage;
 
 pub use estimate::{Estimate, Sample, SampleFailure, Workers};
 pub use records::*;
+pub use selection::advise_on_damage;
 pub use start::Draft;
 pub use status::{BatchState, Status, list, read_status, wait_until_ended};
 pub use storage::{cancel, delete, find_id};

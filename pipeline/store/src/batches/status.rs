@@ -72,7 +72,7 @@ pub struct Status {
     pub videos_per_hour: Option<f64>,
     pub left_s: Option<u64>,
     pub failures: Vec<ItemFailure>,
-    /// The records of failures that cannot be read.
+    /// This status leaves out these records.
     #[serde(skip)]
     pub damaged: Vec<Damaged>,
 }
@@ -129,6 +129,7 @@ pub async fn list(store: &Store) -> Result<Listing<Status>, StoreError> {
 
     let mut listing = Listing::from_reads(statuses.into_iter().map(|status| status.map(Some)))?;
     listing.damaged.extend(batches.damaged);
+    listing.damaged.extend(listing.records.iter().flat_map(|status| status.damaged.clone()));
     Ok(listing)
 }
 
@@ -163,7 +164,14 @@ pub async fn read(store: &Store, batch: &Batch, max_failures: usize) -> Result<S
     // The marker is read first, because the progress is final once the marker is gone.
     let is_open = storage::is_open(store, &batch.id).await?;
     let is_cancelled = objects.find(results, &keys::batch_cancel(&batch.id)).await?.is_some();
-    let progress = storage::read_progress(store, &batch.id).await?;
+
+    let prefix = keys::batch_failure(&batch.id, "");
+    let mut failures = storage::read_first(store, &prefix, max_failures).await?;
+    let progress = match storage::read_progress(store, &batch.id).await {
+        // The driver replaces a damaged record of an open batch, by counting again.
+        progress if is_open => failures.skip_damaged(progress.map(Some))?.unwrap_or_default(),
+        progress => progress?,
+    };
 
     let has_tried_all = progress.next_item == batch.item_count && progress.open_items.is_empty();
     let state = match (is_open, is_cancelled) {
@@ -174,8 +182,6 @@ pub async fn read(store: &Store, batch: &Batch, max_failures: usize) -> Result<S
         (false, false) => BatchState::Stopped,
     };
     let mut status = Status::new(batch, &progress, state, unix_ms());
-    let prefix = keys::batch_failure(&batch.id, "");
-    let failures = storage::read_first(store, &prefix, max_failures).await?;
     status.failures = failures.records;
     status.damaged = failures.damaged;
 

@@ -75,9 +75,13 @@ impl<'a> RecipeStore<'a> {
             return Err(unknown.into());
         }
 
-        let source = match self.objects.read(self.bucket, &keys::recipe(version)).await {
+        let key = keys::recipe(version);
+        let source = match self.objects.read(self.bucket, &key).await {
             // `ingest` may not list this bucket, so S3 reports a missing key as 403.
             Err(error @ StoreError::Denied { .. }) if error.is_lasting_refusal() => None,
+            Err(StoreError::Malformed { .. }) => {
+                return Err(RecipeError::Damaged { name: name.into(), key }.into());
+            }
             source => source?,
         };
         Ok(source.filter(|source: &RecipeSource| source.name == name).ok_or(unknown)?)

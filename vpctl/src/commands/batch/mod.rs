@@ -6,7 +6,7 @@ mod render;
 use serde_json::json;
 use vp_aws::s3::StoreError;
 use vp_store::Store;
-use vp_store::batches::{self, BatchState, Draft, Estimate, Sample, Status};
+use vp_store::batches::{self, BatchState, Draft, Estimate, Sample, Status, advise_on_damage};
 
 use crate::arguments::{BatchCommand, BatchStartArguments, DEFAULT_FAILURES};
 use crate::failure::{EXIT_FAILED, EXIT_INTERRUPTED, Exit, Failure};
@@ -88,7 +88,8 @@ async fn show(store: &Store, screen: &Screen, id: &str, wait: bool, max_failures
         if wait {
             batches::wait_until_ended(store, id, follow(screen, &format!("batch {id}"))).await?;
         }
-        let status = batches::read_status(store, id, max_failures).await?;
+        let status = batches::read_status(store, id, max_failures).await;
+        let status = status.map_err(|error| advise_on_damage(id, error))?;
         screen.report_damaged(&status.damaged);
         view::show(screen, &status, &render::render_details(&status, screen))?;
         Ok(if status.has_ended_incomplete() { EXIT_FAILED } else { 0 })
@@ -105,7 +106,7 @@ async fn cancel(store: &Store, screen: &Screen, id: &str) -> Exit {
             let output = json!({"batch": id, "state": BatchState::Cancelling});
             return view::show(screen, &output, &format!("batch {id}: cancellation requested\n"));
         }
-        status => status?,
+        status => status.map_err(|error| advise_on_damage(id, error))?,
     };
 
     let text = if was_open {
