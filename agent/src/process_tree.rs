@@ -54,7 +54,9 @@ pub struct Stat {
 
 /// Reads the fields for one process, or `None` if it does not exist.
 pub fn stat(pid: i32) -> Option<Stat> {
-    parse(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
+    // The kernel truncates a name to 15 bytes, also in the middle of a character.
+    let bytes = fs::read(format!("/proc/{pid}/stat")).ok()?;
+    parse(&String::from_utf8_lossy(&bytes))
 }
 
 /// Reads the fields of all processes, by pid.
@@ -291,6 +293,12 @@ mod tests {
             [changing(4_194_560, 0), changing(4_194_560, 77), changing(0x20_8040, 0)],
             [true, false, false]
         );
+    }
+
+    #[test]
+    fn a_process_whose_name_is_not_utf8_is_read() {
+        fs::write("/proc/thread-self/comm", b"\xe4\xbc").unwrap();
+        assert!(stat(nix::unistd::gettid().as_raw()).is_some());
     }
 
     #[test]

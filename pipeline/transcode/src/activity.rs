@@ -63,7 +63,8 @@ impl Stat {
 
     /// Returns `None` once the child has been reaped. It is runnable if any of its threads is.
     fn read_child(pid: u32) -> Option<Self> {
-        let process = Self::parse(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)?;
+        let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
+        let process = Self::parse(&String::from_utf8_lossy(&stat))?;
         if process.parent != std::process::id() {
             return None;
         }
