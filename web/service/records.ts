@@ -275,6 +275,7 @@ export type State =
 export type Submitted = (Upload | Broadcast) & {
   // The edits as JSON, byte for byte as in the upload's metadata, because the id covers them.
   edits?: string | null;
+  // The name that the uploader gave the file, of which the key keeps only safe characters.
   file_name?: string | null;
   job: JobId;
   recipe: string;

@@ -73,6 +73,16 @@ def output_sizes(owner: str) -> str:
     return f"output-sizes/{owner}/"
 
 
+# A marker for a deleted retry, ranked by its deletion. S3 still bills its `size` bytes.
+def deleted_retry(owner: str, rank: str, job: str, size: str) -> str:
+    return f"deleted-retries/{owner}/{rank}-{job}-{size}"
+
+
+# The prefix of an owner's `deleted_retry` markers.
+def deleted_retries(owner: str) -> str:
+    return f"deleted-retries/{owner}/"
+
+
 # Holds the job's `Manifest`.
 def manifest(job: str) -> str:
     return f"results/{job}/manifest.json"
@@ -146,6 +156,11 @@ def batch(batch: str) -> str:
 # An empty marker that exists while a batch runs. The driver finds it among those of the jobs.
 def open_batch(batch: str) -> str:
     return f"open/batch.{batch}"
+
+
+# The prefix of the other records of a batch.
+def batch_state(batch: str) -> str:
+    return f"batch-state/{batch}/"
 
 
 # Holds an `ItemPage`. Pages are numbered from 0.

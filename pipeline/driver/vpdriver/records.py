@@ -70,18 +70,41 @@ class BatchProgress(TypedDict):
     updated_unix_ms: int
 
 
-# The durations of a segment's tracks, which differ because video and audio frames do not align.
+# The record `kafka/brokers.json`.
 @final
-class Durations(TypedDict):
-    audio_s: float
-    # This is 0 in the last segment of a broadcast, which has only audio.
-    video_s: float
+class BrokerList(TypedDict):
+    # Each broker is written as `ADDRESS:PORT`.
+    brokers: list[str]
+    # A list never replaces one with a higher revision.
+    revision: int
 
 
 # The record `cancel.json`. Readers ask only whether it exists.
 @final
 class CancelRequest(TypedDict):
     job: JobId
+
+
+# The record `owner.json` in a generation's directory of checkpoints.
+@final
+class CheckpointOwner(TypedDict):
+    generation: int
+    holder: str
+
+
+# The record `seeded.json` in the same directory.
+@final
+class CheckpointSeed(TypedDict):
+    # The generation whose checkpoint was copied, or 0.
+    source: int
+
+
+# The durations of a segment's tracks, which differ because video and audio frames do not align.
+@final
+class Durations(TypedDict):
+    audio_s: float
+    # This is 0 in the last segment of a broadcast, which has only audio.
+    video_s: float
 
 
 # A run of a task that has ended without a result.
@@ -93,6 +116,14 @@ class FailedAttempt(TypedDict):
     task: str
     # The worker's instance, or its address if it has never responded.
     worker: NotRequired[str | None]
+
+
+# The record `fallback.json`, which says why the chunks were given up.
+@final
+class Fallback(TypedDict):
+    cause: NotRequired[str | None]
+    state: TaskState
+    task: str
 
 
 # The fields of the `JobResult` of a job that is done.
@@ -117,30 +148,6 @@ class ItemFailure(TypedDict):
 @final
 class ItemPage(TypedDict):
     items: list[ListedItem]
-
-
-@final
-class BrokerList(TypedDict):
-    brokers: list[str]
-    revision: int
-
-
-@final
-class CheckpointOwner(TypedDict):
-    generation: int
-    holder: str
-
-
-@final
-class CheckpointSeed(TypedDict):
-    source: int
-
-
-@final
-class Fallback(TypedDict):
-    cause: NotRequired[str | None]
-    state: TaskState
-    task: str
 
 
 # The record `result.json`: the state of the job, and its outputs.

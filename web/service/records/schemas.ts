@@ -3,6 +3,15 @@
 import type { z } from "zod";
 
 export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
+  "AlarmStatus": {
+    "properties": {
+      "code": {"type": "string"},
+      "subject": {"type": "string"},
+      "text": {"type": "string"},
+    },
+    "required": ["code", "subject", "text"],
+    "type": "object",
+  },
   "ApiToken": {
     "properties": {
       "created_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
@@ -11,6 +20,11 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       "name": {"type": "string"},
     },
     "required": ["name", "created_unix_ms", "expires_unix_ms"],
+    "type": "object",
+  },
+  "AudioSummary": {
+    "properties": {"duration_s": {"format": "double", "type": "number"}},
+    "required": ["duration_s"],
     "type": "object",
   },
   "AuditEntry": {
@@ -25,6 +39,16 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "required": ["action", "outcome", "details"],
     "type": "object",
   },
+  "Broadcast": {
+    "properties": {
+      "owner": {"type": "string"},
+      "started_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "stream": {"type": "string"},
+      "title": {"type": "string"},
+    },
+    "required": ["owner", "stream", "title", "started_unix_ms"],
+    "type": "object",
+  },
   "CachedSum": {
     "properties": {
       "bytes": {"format": "uint64", "minimum": 0, "type": "integer"},
@@ -34,28 +58,118 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "required": ["from", "bytes", "counted_unix_ms"],
     "type": "object",
   },
+  "Catalog": {
+    "properties": {
+      "added": {"items": {"$ref": "#/$defs/CatalogEntry"}, "type": "array"},
+      "shipped": {"items": {"$ref": "#/$defs/CatalogEntry"}, "type": "array"},
+    },
+    "required": ["shipped", "added"],
+    "type": "object",
+  },
+  "CatalogEntry": {
+    "properties": {
+      "has_captions": {"type": "boolean"},
+      "name": {"type": "string"},
+      "summary": {"type": "string"},
+      "version": {"type": "string"},
+    },
+    "required": ["name", "summary", "has_captions", "version"],
+    "type": "object",
+  },
   "Closed": {
-    "properties": {"job": {"type": "string"}, "closed_unix_ms": {"type": "integer"}},
-    "required": ["job", "closed_unix_ms"],
+    "properties": {
+      "audio": {"anyOf": [{"$ref": "#/$defs/AudioSummary"}, {"type": "null"}]},
+      "chunks": {"type": ["string", "null"]},
+      "closed_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "cpu_s": {"format": "double", "type": ["number", "null"]},
+      "failed_attempts": {"items": {"$ref": "#/$defs/FailedAttempt"}, "type": "array"},
+      "generation": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "job": {"$ref": "#/$defs/JobId"},
+      "live": {"anyOf": [{"$ref": "#/$defs/Live"}, {"type": "null"}]},
+      "outputs": {"default": [], "items": {"$ref": "#/$defs/Output"}, "type": "array"},
+      "playable_s": {"format": "double", "type": ["number", "null"]},
+      "progress": {"format": "double", "type": ["number", "null"]},
+      "reason": {"type": ["string", "null"]},
+      "reason_code": {"anyOf": [{"$ref": "#/$defs/ReasonCode"}, {"type": "null"}]},
+      "state": {"$ref": "#/$defs/State"},
+      "video": {"anyOf": [{"$ref": "#/$defs/VideoSummary"}, {"type": "null"}]},
+    },
+    "required": ["job", "state", "generation", "closed_unix_ms"],
     "type": "object",
   },
-  "JobResult": {"properties": {"job": {"type": "string"}}, "required": ["job"], "type": "object"},
-  "Plan": {"properties": {"job": {"type": "string"}, "spec": true}, "type": "object"},
-  "Submitted": {
-    "anyOf": [{"$ref": "#/$defs/Upload"}, {"$ref": "#/$defs/Broadcast"}],
-    "properties": {"job": {"type": "string"}},
-    "required": ["job"],
+  "ClusterStatus": {
+    "properties": {
+      "alarms": {"items": {"$ref": "#/$defs/AlarmStatus"}, "type": "array"},
+      "coordinators": {"items": {"$ref": "#/$defs/CoordinatorStatus"}, "type": "array"},
+      "events": {"items": {"$ref": "#/$defs/StatusEvent"}, "type": "array"},
+      "health": {"$ref": "#/$defs/Health"},
+      "jobs_blocked": {"type": ["string", "null"]},
+      "kubernetes_parts": {"items": {"type": "string"}, "type": "array"},
+      "leader": {"format": "uint32", "minimum": 0, "type": "integer"},
+      "leader_since_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "nodes": {"items": {"$ref": "#/$defs/NodeStatus"}, "type": "array"},
+      "reasons": {"items": {"type": "string"}, "type": "array"},
+      "tolerates": {"format": "uint", "minimum": 0, "type": "integer"},
+      "workers": {"anyOf": [{"$ref": "#/$defs/WorkersStatus"}, {"type": "null"}]},
+      "written_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
+    },
+    "required": [
+      "written_unix_ms",
+      "health",
+      "reasons",
+      "alarms",
+      "tolerates",
+      "leader",
+      "leader_since_unix_ms",
+      "coordinators",
+      "nodes",
+      "kubernetes_parts",
+      "events",
+    ],
     "type": "object",
   },
-  "Upload": {"properties": {"key": {"type": "string"}}, "required": ["key"], "type": "object"},
-  "Broadcast": {"properties": {"owner": {"type": "string"}}, "type": "object"},
-  "WebhookDelivery": {"properties": {"attempts": {"type": "integer"}}, "type": "object"},
+  "CoordinatorStatus": {
+    "properties": {
+      "answers": {"type": "boolean"},
+      "instance": {"type": ["string", "null"]},
+      "number": {"format": "uint32", "minimum": 0, "type": "integer"},
+      "zone": {"type": "string"},
+    },
+    "required": ["number", "zone", "answers"],
+    "type": "object",
+  },
+  "Durations": {
+    "properties": {
+      "audio_s": {"format": "double", "type": "number"},
+      "video_s": {"format": "double", "type": "number"},
+    },
+    "required": ["video_s", "audio_s"],
+    "type": "object",
+  },
+  "FailedAttempt": {
+    "properties": {
+      "attempt": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "reason": {"type": "string"},
+      "task": {"type": "string"},
+      "worker": {"type": ["string", "null"]},
+    },
+    "required": ["task", "attempt", "reason"],
+    "type": "object",
+  },
   "Grant": {
     "properties": {
       "epoch": {"format": "uint64", "minimum": 0, "type": "integer"},
       "token": {"type": ["string", "null"]},
     },
     "required": ["epoch"],
+    "type": "object",
+  },
+  "Health": {"enum": ["healthy", "degraded", "no_tolerance", "quorum_lost"], "type": "string"},
+  "History": {
+    "properties": {
+      "samples": {"additionalProperties": {"$ref": "#/$defs/Sample"}, "type": "object"},
+    },
+    "required": ["samples"],
     "type": "object",
   },
   "Identity": {"properties": {"user": {"type": "string"}}, "required": ["user"], "type": "object"},
@@ -68,9 +182,65 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "required": ["user", "expires_unix_ms"],
     "type": "object",
   },
+  "JobId": {"type": "string"},
+  "JobResult": {
+    "properties": {
+      "audio": {"anyOf": [{"$ref": "#/$defs/AudioSummary"}, {"type": "null"}]},
+      "chunks": {"type": ["string", "null"]},
+      "cpu_s": {"format": "double", "type": ["number", "null"]},
+      "failed_attempts": {"items": {"$ref": "#/$defs/FailedAttempt"}, "type": "array"},
+      "generation": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "job": {"$ref": "#/$defs/JobId"},
+      "live": {"anyOf": [{"$ref": "#/$defs/Live"}, {"type": "null"}]},
+      "outputs": {"default": [], "items": {"$ref": "#/$defs/Output"}, "type": "array"},
+      "playable_s": {"format": "double", "type": ["number", "null"]},
+      "progress": {"format": "double", "type": ["number", "null"]},
+      "reason": {"type": ["string", "null"]},
+      "reason_code": {"anyOf": [{"$ref": "#/$defs/ReasonCode"}, {"type": "null"}]},
+      "state": {"$ref": "#/$defs/State"},
+      "video": {"anyOf": [{"$ref": "#/$defs/VideoSummary"}, {"type": "null"}]},
+    },
+    "required": ["job", "state", "generation"],
+    "type": "object",
+  },
+  "Lifecycle": {
+    "oneOf": [
+      {"enum": ["ready"], "type": "string"},
+      {"const": "draining", "type": "string"},
+      {"const": "lost", "type": "string"},
+      {"const": "fenced", "type": "string"},
+    ],
+  },
+  "Live": {
+    "properties": {
+      "dropped_renditions": {"format": "uint", "minimum": 0, "type": "integer"},
+      "first": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "notes": {"items": {"type": "string"}, "type": "array"},
+      "segments": {"items": {"$ref": "#/$defs/Durations"}, "type": "array"},
+    },
+    "required": ["first", "segments", "dropped_renditions", "notes"],
+    "type": "object",
+  },
   "LiveIngest": {
     "properties": {"rtmp": {"type": "string"}, "srt": {"type": "string"}},
     "required": ["rtmp", "srt"],
+    "type": "object",
+  },
+  "Location": {
+    "properties": {"bucket": {"type": "string"}, "prefix": {"type": "string"}},
+    "required": ["bucket", "prefix"],
+    "type": "object",
+  },
+  "NodeStatus": {
+    "properties": {
+      "address": {"type": "string"},
+      "instance": {"type": "string"},
+      "is_leaving": {"type": "boolean"},
+      "lifecycle": {"$ref": "#/$defs/Lifecycle"},
+      "slots": {"items": {"$ref": "#/$defs/SlotStatus"}, "type": "array"},
+      "zone": {"type": "string"},
+    },
+    "required": ["instance", "address", "zone", "lifecycle", "is_leaving", "slots"],
     "type": "object",
   },
   "Notice": {
@@ -106,6 +276,92 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "required": ["since_unix_ms", "jobs"],
     "type": "object",
   },
+  "Output": {
+    "properties": {
+      "bytes": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "content_type": {"type": "string"},
+      "key": {"type": "string"},
+      "language": {"type": ["string", "null"]},
+      "name": {"type": "string"},
+      "part_bytes": {"format": "uint64", "minimum": 0, "type": ["integer", "null"]},
+      "sha256": {"type": "string"},
+    },
+    "required": ["name", "key", "bytes", "sha256", "content_type"],
+    "type": "object",
+  },
+  "Period": {
+    "properties": {
+      "end_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "start_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
+    },
+    "required": ["start_unix_ms", "end_unix_ms"],
+    "type": "object",
+  },
+  "Plan": {
+    "properties": {
+      "batch": {"anyOf": [{"$ref": "#/$defs/PlannedBatch"}, {"type": "null"}]},
+      "destination": {"anyOf": [{"$ref": "#/$defs/Location"}, {"type": "null"}]},
+      "duration_s": {"format": "double", "type": ["number", "null"]},
+      "input": {"$ref": "#/$defs/PlannedInput"},
+      "job": {"$ref": "#/$defs/JobId"},
+      "outputs": {"items": {"$ref": "#/$defs/PlannedOutput"}, "type": "array"},
+      "owner": {"type": "string"},
+      "planning": {"anyOf": [{"$ref": "#/$defs/Period"}, {"type": "null"}]},
+      "sample_factor": {"format": "double", "type": ["number", "null"]},
+      "spec": {},
+    },
+    "required": ["job", "owner", "input", "outputs", "spec"],
+    "type": "object",
+  },
+  "PlannedBatch": {
+    "properties": {
+      "following": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "id": {"type": "string"},
+    },
+    "required": ["id", "following"],
+    "type": "object",
+  },
+  "PlannedBroadcast": {
+    "properties": {
+      "renditions": {"format": "uint", "minimum": 0, "type": "integer"},
+      "stream": {"type": "string"},
+    },
+    "required": ["stream", "renditions"],
+    "type": "object",
+  },
+  "PlannedInput": {
+    "anyOf": [{"$ref": "#/$defs/PlannedUpload"}, {"$ref": "#/$defs/PlannedBroadcast"}],
+  },
+  "PlannedOutput": {
+    "properties": {
+      "columns": {"format": "uint32", "minimum": 0, "type": ["integer", "null"]},
+      "kind": {"type": "string"},
+      "name": {"type": "string"},
+      "rows": {"format": "uint32", "minimum": 0, "type": ["integer", "null"]},
+    },
+    "required": ["name", "kind"],
+    "type": "object",
+  },
+  "PlannedUpload": {
+    "properties": {
+      "block_bytes": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "block_sha256": {"items": {"type": "string"}, "type": "array"},
+      "object": {"$ref": "#/$defs/Upload"},
+    },
+    "required": ["object", "block_bytes", "block_sha256"],
+    "type": "object",
+  },
+  "ReasonCode": {
+    "oneOf": [
+      {"const": "no_worker", "type": "string"},
+      {"const": "failing", "type": "string"},
+      {"const": "queued", "type": "string"},
+      {"const": "slow", "type": "string"},
+      {"const": "unplanned", "type": "string"},
+      {"const": "unclosed", "type": "string"},
+      {"const": "bug", "type": "string"},
+    ],
+  },
   "Removal": {
     "properties": {"delete_videos": {"default": false, "type": "boolean"}},
     "type": "object",
@@ -128,6 +384,16 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "required": ["reservations"],
     "type": "object",
   },
+  "Sample": {
+    "properties": {
+      "failed_jobs": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "failures": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "work_s": {"format": "uint64", "minimum": 0, "type": ["integer", "null"]},
+      "workers": {"format": "uint32", "minimum": 0, "type": ["integer", "null"]},
+    },
+    "required": ["failures", "failed_jobs"],
+    "type": "object",
+  },
   "Share": {
     "properties": {
       "expires_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
@@ -136,6 +402,23 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       "submitted_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
     },
     "required": ["secret", "expires_unix_ms", "submitted_unix_ms", "grant"],
+    "type": "object",
+  },
+  "SlotStatus": {
+    "properties": {"healthy": {"type": "boolean"}, "name": {"type": "string"}},
+    "required": ["name", "healthy"],
+    "type": "object",
+  },
+  "State": {"enum": ["processing", "done", "failed", "cancelled"], "type": "string"},
+  "StatusEvent": {
+    "properties": {
+      "code": {"type": "string"},
+      "revision": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "subject": {"type": "string"},
+      "summary": {"type": ["string", "null"]},
+      "unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
+    },
+    "required": ["revision", "unix_ms", "subject", "code"],
     "type": "object",
   },
   "Stream": {
@@ -154,6 +437,30 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "required": ["name"],
     "type": "object",
   },
+  "Submitted": {
+    "anyOf": [{"$ref": "#/$defs/Upload"}, {"$ref": "#/$defs/Broadcast"}],
+    "properties": {
+      "edits": {"type": ["string", "null"]},
+      "file_name": {"type": ["string", "null"]},
+      "job": {"$ref": "#/$defs/JobId"},
+      "recipe": {"type": "string"},
+      "recipe_version": {"type": ["string", "null"]},
+      "submitted_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "upload_ms": {"format": "uint64", "minimum": 0, "type": ["integer", "null"]},
+    },
+    "required": ["job", "recipe", "submitted_unix_ms"],
+    "type": "object",
+  },
+  "Upload": {
+    "properties": {
+      "bucket": {"type": "string"},
+      "etag": {"type": "string"},
+      "key": {"type": "string"},
+      "size": {"format": "uint64", "minimum": 0, "type": "integer"},
+    },
+    "required": ["bucket", "key", "etag", "size"],
+    "type": "object",
+  },
   "User": {
     "properties": {
       "admin": {"type": "boolean"},
@@ -170,12 +477,26 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
   "UserLimits": {
     "additionalProperties": false,
     "properties": {
-      "broadcast_hours": {"default": 8.0, "exclusiveMinimum": 0, "maximum": 48.0, "type": "number"},
+      "broadcast_hours": {
+        "default": 8.0,
+        "exclusiveMinimum": 0,
+        "format": "double",
+        "maximum": 48.0,
+        "type": "number",
+      },
       "open_jobs": {"default": 100, "format": "uint32", "minimum": 1, "type": "integer"},
       "open_uploads": {"default": 20, "format": "uint32", "minimum": 1, "type": "integer"},
       "quota_gb": {"default": 100, "format": "uint32", "minimum": 0, "type": "integer"},
       "streams": {"default": 3, "format": "uint32", "minimum": 0, "type": "integer"},
     },
+    "type": "object",
+  },
+  "VideoSummary": {
+    "properties": {
+      "duration_s": {"format": "double", "type": "number"},
+      "frames": {"format": "uint64", "minimum": 0, "type": "integer"},
+    },
+    "required": ["frames", "duration_s"],
     "type": "object",
   },
   "WebSettings": {
@@ -196,6 +517,14 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     },
     "type": "object",
   },
+  "WebhookDelivery": {
+    "properties": {
+      "attempts": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "next_unix_ms": {"format": "uint64", "minimum": 0, "type": ["integer", "null"]},
+    },
+    "required": ["attempts"],
+    "type": "object",
+  },
   "WebhookSettings": {
     "additionalProperties": false,
     "properties": {
@@ -206,139 +535,17 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "required": ["url", "secret"],
     "type": "object",
   },
-  "ClusterStatus": {
-    "properties": {
-      "alarms": {"items": {"$ref": "#/$defs/AlarmStatus"}, "type": "array"},
-      "coordinators": {"items": {"$ref": "#/$defs/CoordinatorStatus"}, "type": "array"},
-      "events": {"items": {"$ref": "#/$defs/StatusEvent"}, "type": "array"},
-      "health": {"$ref": "#/$defs/Health"},
-      "jobs_blocked": {"type": ["string", "null"]},
-      "kubernetes_parts": {"items": {"type": "string"}, "type": "array"},
-      "leader": {"minimum": 0, "type": "integer"},
-      "leader_since_unix_ms": {"minimum": 0, "type": "integer"},
-      "nodes": {"items": {"$ref": "#/$defs/NodeStatus"}, "type": "array"},
-      "reasons": {"items": {"type": "string"}, "type": "array"},
-      "tolerates": {"minimum": 0, "type": "integer"},
-      "workers": {"anyOf": [{"$ref": "#/$defs/WorkersStatus"}, {"type": "null"}]},
-      "written_unix_ms": {"minimum": 0, "type": "integer"},
-    },
-    "required": [
-      "written_unix_ms",
-      "health",
-      "reasons",
-      "alarms",
-      "tolerates",
-      "leader",
-      "leader_since_unix_ms",
-      "coordinators",
-      "nodes",
-      "kubernetes_parts",
-      "events",
-    ],
-    "type": "object",
-  },
-  "AlarmStatus": {
-    "properties": {
-      "code": {"type": "string"},
-      "subject": {"type": "string"},
-      "text": {"type": "string"},
-    },
-    "required": ["code", "subject", "text"],
-    "type": "object",
-  },
-  "CoordinatorStatus": {
-    "properties": {
-      "answers": {"type": "boolean"},
-      "instance": {"type": ["string", "null"]},
-      "number": {"minimum": 0, "type": "integer"},
-      "zone": {"type": "string"},
-    },
-    "required": ["number", "zone", "answers"],
-    "type": "object",
-  },
   "WorkersStatus": {
     "properties": {
-      "booting": {"minimum": 0, "type": "integer"},
+      "booting": {"format": "uint32", "minimum": 0, "type": "integer"},
       "instance_type": {"type": "string"},
-      "leaving": {"minimum": 0, "type": "integer"},
-      "max": {"minimum": 0, "type": "integer"},
-      "min": {"minimum": 0, "type": "integer"},
-      "ready": {"minimum": 0, "type": "integer"},
-      "unhealthy": {"minimum": 0, "type": "integer"},
+      "leaving": {"format": "uint32", "minimum": 0, "type": "integer"},
+      "max": {"format": "uint32", "minimum": 0, "type": "integer"},
+      "min": {"format": "uint32", "minimum": 0, "type": "integer"},
+      "ready": {"format": "uint32", "minimum": 0, "type": "integer"},
+      "unhealthy": {"format": "uint32", "minimum": 0, "type": "integer"},
     },
     "required": ["instance_type", "ready", "booting", "unhealthy", "leaving", "min", "max"],
     "type": "object",
-  },
-  "NodeStatus": {
-    "properties": {
-      "address": {"type": "string"},
-      "instance": {"type": "string"},
-      "is_leaving": {"type": "boolean"},
-      "lifecycle": {"$ref": "#/$defs/Lifecycle"},
-      "slots": {"items": {"$ref": "#/$defs/SlotStatus"}, "type": "array"},
-      "zone": {"type": "string"},
-    },
-    "required": ["instance", "address", "zone", "lifecycle", "is_leaving", "slots"],
-    "type": "object",
-  },
-  "SlotStatus": {
-    "properties": {"healthy": {"type": "boolean"}, "name": {"type": "string"}},
-    "required": ["name", "healthy"],
-    "type": "object",
-  },
-  "StatusEvent": {
-    "properties": {
-      "code": {"type": "string"},
-      "revision": {"minimum": 0, "type": "integer"},
-      "subject": {"type": "string"},
-      "summary": {"type": ["string", "null"]},
-      "unix_ms": {"minimum": 0, "type": "integer"},
-    },
-    "required": ["revision", "unix_ms", "subject", "code"],
-    "type": "object",
-  },
-  "Sample": {
-    "properties": {
-      "failed_jobs": {"minimum": 0, "type": "integer"},
-      "failures": {"minimum": 0, "type": "integer"},
-      "work_s": {"minimum": 0, "type": ["integer", "null"]},
-      "workers": {"minimum": 0, "type": ["integer", "null"]},
-    },
-    "required": ["failures", "failed_jobs"],
-    "type": "object",
-  },
-  "History": {
-    "properties": {
-      "samples": {"additionalProperties": {"$ref": "#/$defs/Sample"}, "type": "object"},
-    },
-    "required": ["samples"],
-    "type": "object",
-  },
-  "Catalog": {
-    "properties": {
-      "added": {"items": {"$ref": "#/$defs/CatalogEntry"}, "type": "array"},
-      "shipped": {"items": {"$ref": "#/$defs/CatalogEntry"}, "type": "array"},
-    },
-    "required": ["shipped", "added"],
-    "type": "object",
-  },
-  "CatalogEntry": {
-    "properties": {
-      "has_captions": {"type": "boolean"},
-      "name": {"type": "string"},
-      "summary": {"type": "string"},
-      "version": {"type": "string"},
-    },
-    "required": ["name", "summary", "has_captions", "version"],
-    "type": "object",
-  },
-  "Health": {"enum": ["healthy", "degraded", "no_tolerance", "quorum_lost"], "type": "string"},
-  "Lifecycle": {
-    "oneOf": [
-      {"enum": ["ready"], "type": "string"},
-      {"const": "draining", "type": "string"},
-      {"const": "lost", "type": "string"},
-      {"const": "fenced", "type": "string"},
-    ],
   },
 };
