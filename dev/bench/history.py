@@ -32,12 +32,15 @@ def add_jobs(region: Region, model: str) -> None:
             template = region.state / "tmp" / f"job-{number}"
             shutil.copytree(results / "jobs" / model, template)
             shutil.copy2(next((results / "newest").glob(f"*-{model}")), template / "marker")
-        job = hashlib.sha256(str(number).encode()).hexdigest()[:20]
+        # Readers take a job for damaged unless its id is derived from its upload.
+        key = f"{submitted['key']}-{number}"
+        fields = [submitted["bucket"], key, submitted["etag"], submitted["recipe"]]
+        job = hashlib.sha256("\0".join(fields).encode()).hexdigest()[:20]
         os.mkdir(directory := f"{results}/jobs/{job}")
         for name, text in records.items():
             if number < READABLE:
                 with open(shutil.copy2(template / name, directory), "w") as file:
-                    file.write(text.replace(model, job))
+                    file.write(text.replace(model, job).replace(submitted["key"], key))
             else:
                 os.link(f"{template}/{name}", f"{directory}/{name}")
         rank = LAST_UNIX_MS - submitted["submitted_unix_ms"] + 1000 * (number + 1)
