@@ -38,6 +38,8 @@ impl Home {
     fn vpctl(&self, arguments: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_vpctl"));
         command.env_clear().env("XDG_STATE_HOME", self.0.path()).args(arguments.split(' '));
+        // Otherwise a kernel without Landlock would cause another error first.
+        command.env("VP_ALLOW_NO_LANDLOCK", "1");
         command
     }
 }

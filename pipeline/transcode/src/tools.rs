@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_tool_writes_only_into_its_directory() {
+    async fn with_landlock_a_tool_writes_only_into_its_directory() {
         let tools = Tools::new(Limits::default()).unwrap();
         let other = Scratch::new().unwrap();
         fs::set_permissions(other.root(), PermissionsExt::from_mode(0o777)).unwrap();
