@@ -26,6 +26,7 @@ async fn a_removed_user_keeps_the_name_and_tokens_end_with_the_password() {
     };
     let tokens = async || store.objects.list("cluster", "web/api-tokens/ada/").await.unwrap();
 
+    user(&["add", "../ada"], 64, &[]);
     user(&["add", "ada", "--keep-days", "7"], 0, &[]);
     user(&["token", "ada", "--days", "2"], 0, &[]);
     let expires = read(&tokens().await[0].key).await["expires_unix_ms"].as_u64().unwrap();
