@@ -10,7 +10,7 @@ from enum import Enum, auto
 from .health import Check, Verdict
 from .records import MAX_FAILURES, TaskState
 
-# MAX_FAILURES counts only failures on sound workers. This limit needs no canaries, because a video
+# MAX_FAILURES counts only failures on healthy workers. This one needs no canaries, because a video
 # that fills the disk makes each worker leave first.
 MAX_UNCONFIRMED_FAILURES = 6
 MAX_BACKOFF_S = 10.0

@@ -114,7 +114,7 @@ pub enum TaskState {
 /// How often a task may end in one state before it is given up.
 pub struct RetryLimit {
     pub state: TaskState,
-    /// The driver counts only the failures on sound workers.
+    /// The driver counts only the failures on healthy workers.
     pub cluster: usize,
     /// `vp-transcode` gives up sooner, because it has no other machine to try.
     pub local: usize,

@@ -1,7 +1,7 @@
 //! Plans the restore of the web app's records. It only adds versions, so it can be repeated with
 //! another time.
 //!
-//! No token, link or key is restored. Whoever could damage the records could also read some of
+//! No token, link or key is restored. An intruder who damaged the records could also read some of
 //! these secrets, and a token that its owner has revoked looks like one that an intruder deleted.
 
 use bytes::Bytes;

@@ -65,7 +65,7 @@ pub async fn close_if_final(
     }
     publish_outputs(objects, bucket, result).await?;
 
-    // The trace comes first, so that whoever sees the job closed can read it.
+    // The trace comes first, so that a client that sees the job closed can read it.
     let trace_result = save_trace.await;
     objects.write_once(bucket, &keys::closed(job), &build_closed(record, unix_ms())).await?;
 
