@@ -199,6 +199,8 @@ async fn a_video_that_is_too_large_for_a_single_copy_is_retried() {
     assert_eq!(retry["job"], copy.job.as_str());
     assert_eq!(copy.input.upload().unwrap().size, limit_bytes + 1);
     assert_eq!(copy.file_name.unwrap(), "会議.mp4");
+    let head = store.objects.head("uploads", retry["key"].as_str().unwrap()).await.unwrap();
+    assert_eq!(head.content_type.unwrap(), "video/mp4");
 }
 
 #[tokio::test]

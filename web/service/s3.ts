@@ -44,6 +44,7 @@ export interface Part {
 export interface ObjectHead {
   etag: string;
   bytes: number;
+  contentType?: string | undefined;
   metadata: Record<string, string>;
 }
 
@@ -195,6 +196,7 @@ export class Store {
       return {
         etag: unquoteEtag(response.ETag),
         bytes: response.ContentLength ?? 0,
+        contentType: response.ContentType,
         metadata: response.Metadata ?? {},
       };
     });
@@ -395,7 +397,11 @@ export class Store {
     }
 
     const { UploadId = "" } = await this.#client.send(
-      new CreateMultipartUploadCommand({ ...target, Metadata: source.metadata }),
+      new CreateMultipartUploadCommand({
+        ...target,
+        ContentType: source.contentType,
+        Metadata: source.metadata,
+      }),
     );
     try {
       await this.#copyParts({ ...target, UploadId }, CopySource, source);

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { truncate, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { after, test } from "node:test";
-import { CopyObjectCommand } from "@aws-sdk/client-s3";
+import { CopyObjectCommand, CreateMultipartUploadCommand, S3Client } from "@aws-sdk/client-s3";
 import { keys } from "../service/records.ts";
 import type { Job } from "../service/schema.ts";
 import { createApiClient } from "./support/api-client.ts";
@@ -138,4 +138,15 @@ test("the local S3 server refuses a single copy above 5 GB, as S3 does", async (
   await truncate(path.join(harness.s3Directory, buckets.cluster, "large"), 5 * 1024 ** 3 + 1);
   const copy = { Bucket: buckets.cluster, Key: "copy", CopySource: `${buckets.cluster}/large` };
   await assert.rejects(harness.s3.send(new CopyObjectCommand(copy)), { name: "InvalidRequest" });
+});
+
+test("a copy in parts keeps the content type", async (t) => {
+  // S3 is replaced by its response to HEAD, because copying 6 GB would take long.
+  const head = { ContentLength: 6e9, ContentType: "video/mp4" };
+  const send = t.mock.method(S3Client.prototype, "send", async () => head);
+  await harness.store.copy(buckets.uploads, "large", "copy");
+
+  const commands = send.mock.calls.map((call): unknown => call.arguments[0]);
+  const creation = commands.find((command) => command instanceof CreateMultipartUploadCommand);
+  assert.equal(creation?.input.ContentType, "video/mp4");
 });

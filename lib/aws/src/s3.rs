@@ -81,6 +81,7 @@ pub struct ObjectHead {
     pub etag: String,
     /// Size, bytes.
     pub size: u64,
+    pub content_type: Option<String>,
     /// User-defined metadata; keys are lower-case, without `x-amz-meta-`.
     pub metadata: BTreeMap<String, String>,
 }
@@ -198,6 +199,7 @@ impl ObjectStore {
         Ok(ObjectHead {
             etag: unquoted(answer.e_tag()),
             size: unsigned(answer.content_length()).unwrap_or_default(),
+            content_type: answer.content_type().map(str::to_owned),
             metadata: metadata.map(|(k, v)| (k.to_lowercase(), v.clone())).collect(),
         })
     }

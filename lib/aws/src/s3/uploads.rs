@@ -74,7 +74,8 @@ impl ObjectStore {
             return Ok(unquoted(answer.copy_object_result().and_then(|result| result.e_tag())));
         }
 
-        let id = &self.begin_upload(bucket, to, "application/octet-stream", &head.metadata).await?;
+        let content_type = head.content_type.as_deref().unwrap_or("application/octet-stream");
+        let id = &self.begin_upload(bucket, to, content_type, &head.metadata).await?;
         let part_bytes = COPY_PART_BYTES.max(head.size.div_ceil(MAX_PARTS));
         let parts = futures::stream::iter(0..head.size.div_ceil(part_bytes)).map(|index| {
             let start = index * part_bytes;

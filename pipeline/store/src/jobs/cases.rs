@@ -20,7 +20,7 @@ fn the_key_and_the_metadata_of_an_upload_determine_its_job() {
     for case in load::<Vec<Value>>("uploads") {
         let key = case["key"].as_str().unwrap();
         let metadata = from_value(case["metadata"].clone()).unwrap();
-        let head = ObjectHead { etag: "abc".into(), size: 3, metadata };
+        let head = ObjectHead { etag: "abc".into(), size: 3, metadata, content_type: None };
         let submitted = Submitted { submitted_unix_ms: 5, ..describe_upload("up", key, head) };
         let records = Records { submitted: Some(submitted.clone()), ..Records::default() };
         let Job { job, owner, file, .. } = Job::from_records(&submitted.job, records);

@@ -51,7 +51,8 @@ pub async fn submit(
     let etag = objects.upload_file(uploads, key, path, content_type, &metadata, progress).await?;
     let upload_ms = Some(unix_ms().saturating_sub(started_unix_ms));
 
-    let submitted = describe_upload(uploads, key, ObjectHead { etag, size: bytes, metadata });
+    let head = ObjectHead { etag, size: bytes, metadata, content_type: Some(content_type.into()) };
+    let submitted = describe_upload(uploads, key, head);
     Ok(register(store, Submitted { upload_ms, ..submitted }).await)
 }
 
@@ -93,7 +94,7 @@ pub async fn identify(
 }
 
 pub(super) fn describe_upload(bucket: &str, key: &str, head: ObjectHead) -> Submitted {
-    let ObjectHead { etag, size, metadata } = head;
+    let ObjectHead { etag, size, metadata, .. } = head;
     let entry = |name: &str| metadata.get(name).filter(|value| !value.is_empty());
     let recipe = entry(keys::RECIPE_METADATA).map_or(DEFAULT_RECIPE, String::as_str);
     let upload = Upload { bucket: bucket.into(), key: key.into(), etag, size };
