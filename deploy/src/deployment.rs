@@ -8,7 +8,8 @@ use vp_aws::s3::ObjectStore;
 use vp_aws::{Session, queues::Queues, secrets::Secrets, snapshots::Snapshots};
 use vp_common::ports::{RTMP_PORT, RTMPS_PORT, SRT_PORT};
 use vp_jobs::keys::BATCH_ACCESS;
-use vp_store::web::{WebStore, keys::LIVE_INGEST, streams::LiveIngest};
+use vp_store::ClusterStore;
+use vp_store::web::{keys::LIVE_INGEST, streams::LiveIngest};
 
 use crate::error::DeployError;
 use crate::names::Names;
@@ -127,8 +128,8 @@ impl Deployment {
         self.stack.update(&url, parameters, progress).await
     }
 
-    pub fn web_store(&self) -> WebStore {
-        WebStore { objects: self.store.clone(), bucket: self.names.buckets().cluster }
+    pub fn cluster_store(&self) -> ClusterStore {
+        ClusterStore { objects: self.store.clone(), bucket: self.names.buckets().cluster }
     }
 
     /// Tells the web app and `vpctl` where the publishers of live streams connect, if anywhere.

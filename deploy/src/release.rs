@@ -11,7 +11,6 @@ use sha2::{Digest, Sha256};
 use vp_aws::snapshots::BLOCK_BYTES;
 use vp_cluster::apply::version;
 use vp_jobs::recipe::{self, RecipeSource};
-use vp_store::recipes::RecipeStore;
 
 use crate::deployment::Deployment;
 use crate::error::DeployError;
@@ -89,12 +88,6 @@ fn hash_files(directory: &Path, names: &[&str]) -> Result<String, DeployError> {
 }
 
 impl Deployment {
-    /// Gives the cluster the recipes of a release.
-    pub async fn ship_recipes(&self, sources: &[RecipeSource]) -> Result<(), DeployError> {
-        let bucket = &self.names.buckets().cluster;
-        Ok(RecipeStore { objects: &self.store, bucket }.ship(sources).await?)
-    }
-
     /// Returns the name of the cluster's image with this hash.
     pub(crate) fn image_name(&self, hash: &str) -> String {
         format!("vp/{}/{hash}", self.names.cluster)

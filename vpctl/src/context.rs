@@ -12,8 +12,7 @@ use vp_common::user_data::Buckets;
 use vp_deploy::DeployError;
 use vp_deploy::cluster::load_certificate;
 use vp_pki::Credentials;
-use vp_store::Store;
-use vp_store::web::WebStore;
+use vp_store::{ClusterStore, Store};
 
 use crate::arguments::{ContextArguments, read_variable};
 use crate::dev;
@@ -186,14 +185,9 @@ impl Context {
     }
 
     /// Creates an S3 client, and finds the name of the cluster bucket.
-    pub async fn cluster_bucket(&self) -> Result<(ObjectStore, String), Failure> {
+    pub async fn cluster_store(&self) -> Result<ClusterStore, Failure> {
         let bucket = self.find_bucket("VP_CLUSTER_BUCKET", |local| &local.cluster)?;
-        Ok((ObjectStore::new(&self.session().await?), bucket))
-    }
-
-    pub async fn web_store(&self) -> Result<WebStore, Failure> {
-        let (objects, bucket) = self.cluster_bucket().await?;
-        Ok(WebStore { objects, bucket })
+        Ok(ClusterStore { objects: ObjectStore::new(&self.session().await?), bucket })
     }
 
     fn find_bucket(&self, name: &str, select: fn(&Buckets) -> &str) -> Result<String, Failure> {

@@ -8,7 +8,6 @@ use futures::future::{join_all, try_join_all};
 use serde_json::Value;
 use vp_jobs::keys;
 use vp_jobs::recipe::{self, Recipe, RecipeSource};
-use vp_store::recipes::RecipeStore;
 
 use crate::run;
 use crate::store::{SHIPPED_RECIPES, Store};
@@ -123,8 +122,8 @@ async fn concurrent_additions_are_all_kept() {
         ..RecipeSource::default()
     });
 
-    let recipes = RecipeStore { objects: &store.objects, bucket: "cluster" };
-    try_join_all(sources.iter().map(|source| recipes.add(source, false))).await.unwrap();
+    let recipes = store.cluster();
+    try_join_all(sources.iter().map(|source| recipes.add_recipe(source, false))).await.unwrap();
     assert_eq!(list_names(&store, "added"), names);
 }
 
@@ -139,8 +138,8 @@ async fn of_two_concurrent_recipes_with_one_name_only_one_is_added() {
         ..RecipeSource::default()
     });
 
-    let recipes = RecipeStore { objects: &store.objects, bucket: "cluster" };
-    let results = join_all(sources.iter().map(|source| recipes.add(source, false))).await;
+    let recipes = store.cluster();
+    let results = join_all(sources.iter().map(|source| recipes.add_recipe(source, false))).await;
     assert_eq!(results.iter().flatten().count(), 1, "{results:?}");
 }
 
@@ -157,7 +156,7 @@ async fn damaged_recipes_and_captions_are_named_and_can_be_replaced() {
     run(&mut build_add_command(&store, "own.yaml", 20), 0, &[]);
     let version = RecipeSource::read(&store.directory.path().join("own.yaml")).unwrap().version();
     damage("cluster", &keys::recipe(&version), &["recipes", "show", "own"]).await;
-    let recipes = RecipeStore { objects: &store.objects, bucket: "cluster" };
+    let recipes = store.cluster();
     let error = recipes.load("own", None).await.unwrap_err();
     assert!(matches!(error, vp_store::Error::Recipe(_)), "a job would not fail: {error}");
     succeed(&store, &["recipes", "add", "own.yaml"]);

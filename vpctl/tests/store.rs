@@ -4,7 +4,7 @@ use std::{net::SocketAddr, process::Command};
 
 use tempfile::TempDir;
 use vp_aws::{Endpoints, Session, s3::ObjectStore};
-use vp_store::recipes::RecipeStore;
+use vp_store::ClusterStore;
 use vp_testkit::{
     program::Program,
     s3::{self, KEY},
@@ -43,10 +43,14 @@ impl Store {
         Self { _server: server, endpoint, objects, directory }
     }
 
+    pub fn cluster(&self) -> ClusterStore {
+        ClusterStore { objects: self.objects.clone(), bucket: "cluster".to_owned() }
+    }
+
     /// Stores the shipped recipes, as a deployment does.
     pub async fn ship_recipes(&self) {
         let sources = vp_jobs::recipe::read_directory(SHIPPED_RECIPES.as_ref()).unwrap();
-        RecipeStore { objects: &self.objects, bucket: "cluster" }.ship(&sources).await.unwrap();
+        self.cluster().ship_recipes(&sources).await.unwrap();
     }
 
     pub fn vpctl(&self) -> Command {

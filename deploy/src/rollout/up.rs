@@ -51,19 +51,19 @@ pub async fn apply(
     if plan.current.is_none() {
         // New coordinators begin with the newest version that they support.
         deployment.record_apply_version(release.apply_version).await?;
-        deployment.ship_recipes(&release.recipes).await?;
+        deployment.cluster_store().ship_recipes(&release.recipes).await?;
     }
 
     roll_out(cloud, plan, &trust, timeout).await?;
     // An upgrade changes the recipes last, so that a failed one leaves them as they were.
-    deployment.ship_recipes(&release.recipes).await?;
+    deployment.cluster_store().ship_recipes(&release.recipes).await?;
     let damaged = reporter.run_step("open jobs", async |_| deployment.resume_jobs().await).await?;
     for record in damaged {
         reporter.note(&format!("warning: {record}"));
     }
 
     let password = &derive_first_password(&trust);
-    deployment.web_store().ensure_user(FIRST_USER, password, true).await?;
+    deployment.cluster_store().ensure_user(FIRST_USER, password, true).await?;
     Ok(())
 }
 
@@ -75,7 +75,7 @@ fn derive_first_password(trust: &Trust) -> String {
 /// Returns `None` if the user has another password, because it was changed or the keys were reset.
 pub async fn find_first_password(deployment: &Deployment) -> Result<Option<String>, DeployError> {
     let password = derive_first_password(&deployment.load_trust().await?);
-    let is_valid = deployment.web_store().has_password(FIRST_USER, &password).await?;
+    let is_valid = deployment.cluster_store().has_password(FIRST_USER, &password).await?;
     Ok(is_valid.then_some(password))
 }
 

@@ -10,9 +10,8 @@ use vp_aws::lambdas::Response;
 use vp_aws::s3::{ObjectStore, StoreError};
 use vp_jobs::records::{JobResult, State, Submitted};
 use vp_jobs::{JobId, Plan, keys};
-use vp_store::jobs;
-use vp_store::recipes::RecipeStore;
 use vp_store::transcoder::create_transcoder;
+use vp_store::{ClusterStore, jobs};
 use vp_transcode::{Failure, Transcoder, planning};
 
 use crate::invoke::Invoke;
@@ -158,7 +157,8 @@ impl Ingester {
             return self.refuse(job, State::Cancelled, reason).await;
         }
 
-        let recipes = RecipeStore { objects: &self.store, bucket: &self.settings.cluster_bucket };
+        let bucket = self.settings.cluster_bucket.clone();
+        let recipes = ClusterStore { objects: self.store.clone(), bucket };
         let recipe = match recipes.load_for_job(submitted).await {
             Ok(recipe) => recipe,
             Err(vp_store::Error::Recipe(error)) => {

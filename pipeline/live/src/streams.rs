@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::sync::Mutex;
 use vp_aws::s3::{ObjectStore, StoreError};
 use vp_common::clock::unix_ms;
-use vp_store::web::WebStore;
+use vp_store::ClusterStore;
 use vp_store::web::settings::UserLimits;
 use vp_store::web::streams::{self, Stream, StreamPath};
 
@@ -13,13 +13,13 @@ use crate::notice::Notice;
 
 #[derive(Clone)]
 pub struct Streams {
-    pub web: WebStore,
+    pub web: ClusterStore,
     last_valid_limits: Arc<Mutex<Option<UserLimits>>>,
 }
 
 impl Streams {
     pub fn new(objects: ObjectStore, bucket: String) -> Self {
-        Self { web: WebStore { objects, bucket }, last_valid_limits: Arc::default() }
+        Self { web: ClusterStore { objects, bucket }, last_valid_limits: Arc::default() }
     }
 
     /// Returns `None` if the stream is deleted, its key is revoked, or it or its owner is damaged.

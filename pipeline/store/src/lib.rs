@@ -19,4 +19,4 @@ pub mod web;
 
 pub use error::Error;
 pub use listing::{Damaged, Listing};
-pub use store::Store;
+pub use store::{ClusterStore, Store};

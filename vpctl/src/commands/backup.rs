@@ -9,8 +9,8 @@ use std::path::Path;
 
 use serde_json::json;
 use vp_aws::s3::ObjectStore;
+use vp_store::ClusterStore;
 use vp_store::backup::{self, Action, Change, accounts, format_time, require_versions, videos};
-use vp_store::web::WebStore;
 
 use crate::arguments::{BackupCommand, RestoreArguments};
 use crate::context::Context;
@@ -24,25 +24,25 @@ const VIDEOS_WARNING: &str =
     "This also brings back the videos that their owners have deleted since.";
 
 pub async fn run(context: &Context, screen: &Screen, command: BackupCommand) -> Exit {
-    let (objects, bucket) = context.cluster_bucket().await?;
+    let cluster = context.cluster_store().await?;
+    let ClusterStore { objects, bucket } = &cluster;
     match command {
         BackupCommand::RestoreAccounts(options) => {
-            require_versions(&objects, &bucket).await?;
-            let web = WebStore { objects, bucket };
-            let changes = accounts::plan(&web, options.to_unix_s).await?;
+            require_versions(objects, bucket).await?;
+            let changes = accounts::plan(&cluster, options.to_unix_s).await?;
             screen.report_damaged(&changes.damaged);
-            restore(&web.objects, screen, &options, &changes.records, ACCOUNTS_WARNING).await
+            restore(objects, screen, &options, &changes.records, ACCOUNTS_WARNING).await
         }
         BackupCommand::RestoreVideos { options, discard_overwrites } => {
             let store = context.store().await?;
-            require_versions(&objects, &store.uploads).await?;
-            require_versions(&objects, &store.results).await?;
+            require_versions(objects, &store.uploads).await?;
+            require_versions(objects, &store.results).await?;
             let changes = videos::plan(&store, options.to_unix_s, discard_overwrites).await?;
-            restore(&objects, screen, &options, &changes, VIDEOS_WARNING).await
+            restore(objects, screen, &options, &changes, VIDEOS_WARNING).await
         }
         BackupCommand::Fetch { key, file, at_unix_s } => {
-            require_versions(&objects, &bucket).await?;
-            fetch(&objects, screen, &bucket, &key, at_unix_s, &file).await
+            require_versions(objects, bucket).await?;
+            fetch(objects, screen, bucket, &key, at_unix_s, &file).await
         }
     }
 }

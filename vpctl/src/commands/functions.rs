@@ -6,8 +6,8 @@ use serde::Serialize;
 use serde_json::json;
 use vp_jobs::recipe::compute_function_version;
 use vp_media::model::function::{FUNCTION_NAME_RULE, is_function_name};
-use vp_store::Store;
-use vp_store::recipes::{AddedFunction, RecipeStore, add_function};
+use vp_store::recipes::{AddedFunction, add_function};
+use vp_store::{ClusterStore, Store};
 use vp_transcode::archives::{PackError, PackedFunction, pack_function};
 use vp_transcode::function::derive_name;
 
@@ -37,7 +37,7 @@ pub async fn run(context: &Context, screen: &Screen, arguments: FunctionsArgumen
         FunctionsCommand::Add { directory, name, replace } => {
             let name = choose_name(&directory, name)?;
             // This reveals a wrong cluster before anything is downloaded.
-            RecipeStore::open(store)?.read_catalog().await?;
+            ClusterStore::open(store)?.read_catalog().await?;
             let work = async {
                 let packed = pack(context, &directory).await?;
                 add(store, screen, &name, &packed, replace).await
@@ -49,7 +49,7 @@ pub async fn run(context: &Context, screen: &Screen, arguments: FunctionsArgumen
 }
 
 async fn list(store: &Store, screen: &Screen) -> Exit {
-    let catalog = RecipeStore::open(store)?.read_catalog().await?;
+    let catalog = ClusterStore::open(store)?.read_catalog().await?;
     let mut rows = Vec::new();
     for (name, function) in &catalog.functions {
         rows.push(ListedFunction {
@@ -116,7 +116,7 @@ async fn add(
 }
 
 async fn remove(store: &Store, screen: &Screen, name: &str) -> Exit {
-    RecipeStore::open(store)?.remove_function(name).await?;
+    ClusterStore::open(store)?.remove_function(name).await?;
 
     let text =
         format!("function {name} is removed; running jobs and batches keep it, retries do not\n");

@@ -10,6 +10,7 @@ use vp_aws::s3::ObjectStore;
 use vp_common::clock::{moment, unix_ms};
 use vp_log_shipper::batch::{self, Origin, RETENTION_DAYS};
 use vp_log_shipper::{EVENTS, Line, audit};
+use vp_store::ClusterStore;
 
 use crate::arguments::{Format, LogsArguments};
 use crate::context::Context;
@@ -104,7 +105,7 @@ fn is_named(source: &str, name: &str) -> bool {
 
 pub async fn run(context: &Context, screen: &Screen, arguments: LogsArguments) -> Exit {
     let query = Query::from_arguments(context, arguments).await?;
-    let (objects, bucket) = context.cluster_bucket().await?;
+    let ClusterStore { objects, bucket } = context.cluster_store().await?;
 
     let mut is_empty = true;
     let print = |entry: Entry| {

@@ -5,8 +5,8 @@ use std::path::Path;
 use serde::Serialize;
 use serde_json::json;
 use vp_jobs::recipe::{self, RecipeSource, is_recipe_name};
-use vp_store::Store;
-use vp_store::recipes::{Catalog, CatalogEntry, RecipeStore};
+use vp_store::recipes::{Catalog, CatalogEntry};
+use vp_store::{ClusterStore, Store};
 
 use crate::arguments::{Format, RecipesArguments, RecipesCommand};
 use crate::context::Context;
@@ -42,7 +42,7 @@ pub async fn run(context: &Context, screen: &Screen, arguments: RecipesArguments
 /// Returns the current version of a recipe. A wrong name is a [`Failure::Usage`].
 pub async fn find_version(store: &Store, name: &str) -> Result<String, Failure> {
     check_name(name).map_err(Failure::Usage)?;
-    Ok(RecipeStore::open(store)?.find_current(name).await?.version)
+    Ok(ClusterStore::open(store)?.find_current(name).await?.version)
 }
 
 /// Shortens a version for people, as Git does with a commit's hash.
@@ -51,7 +51,7 @@ pub fn abbreviate(version: &str) -> &str {
 }
 
 async fn list(store: &Store, screen: &Screen) -> Exit {
-    let catalog = RecipeStore::open(store)?.read_catalog().await?;
+    let catalog = ClusterStore::open(store)?.read_catalog().await?;
     let rows: Vec<_> = catalog
         .list()
         .into_iter()
@@ -78,9 +78,9 @@ fn describe_origin(catalog: &Catalog, name: &str) -> &'static str {
 
 /// Does not parse the recipe, so that one which a rollback has made invalid can still be corrected.
 async fn show(store: &Store, screen: &Screen, name: &str) -> Exit {
-    let recipes = RecipeStore::open(store)?;
+    let recipes = ClusterStore::open(store)?;
     let CatalogEntry { summary, version, .. } = recipes.find_current(name).await?;
-    let yaml = recipes.read_source(name, &version).await?.yaml;
+    let yaml = recipes.read_recipe_source(name, &version).await?.yaml;
     if screen.format == Format::Json {
         let output = json!({"name": name, "summary": summary, "version": version, "yaml": yaml});
         return view::show(screen, &output, "");
@@ -100,20 +100,20 @@ fn read_file(file: &Path) -> Result<RecipeSource, Failure> {
 
 async fn add(store: &Store, screen: &Screen, source: &RecipeSource, may_replace: bool) -> Exit {
     let name = &source.name;
-    let (version, outcome) = RecipeStore::open(store)?.add(source, may_replace).await?;
+    let (version, outcome) = ClusterStore::open(store)?.add_recipe(source, may_replace).await?;
     let text = format!("recipe {name} is {outcome}; `vpctl submit FILE --recipe {name}` uses it\n");
     view::show(screen, &json!({"name": name, "version": version, "outcome": outcome}), &text)
 }
 
 async fn remove(store: &Store, screen: &Screen, name: &str) -> Exit {
-    let is_shipped = RecipeStore::open(store)?.remove(name).await?;
+    let is_shipped = ClusterStore::open(store)?.remove_recipe(name).await?;
     let state = if is_shipped { "the shipped one again" } else { "removed" };
     let text = format!("recipe {name} is {state}; jobs and batches that have begun keep theirs\n");
     view::show(screen, &json!({"name": name, "is_shipped": is_shipped}), &text)
 }
 
 async fn delete_damaged(store: &Store, screen: &Screen) -> Exit {
-    let is_deleted = RecipeStore::open(store)?.delete_damaged_catalog().await?;
+    let is_deleted = ClusterStore::open(store)?.delete_damaged_catalog().await?;
     let text = if is_deleted {
         "the damaged catalog is deleted; run `vpctl cloud up` or `vpctl dev up`, and add your \
          own functions and recipes again\n"

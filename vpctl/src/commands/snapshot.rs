@@ -9,6 +9,7 @@ use vp_common::snapshot;
 use vp_deploy::cluster::{Client, Cluster};
 use vp_deploy::{DeployError, SavedState, SnapshotFile};
 use vp_proto::v1::{ClusterStatus, CoordinatorStatus, SaveSnapshotRequest, SavedSnapshot};
+use vp_store::ClusterStore;
 
 use crate::arguments::SnapshotCommand;
 use crate::context::Context;
@@ -130,7 +131,7 @@ async fn restore(
     }
 
     let revision = saved.header.index;
-    let (store, bucket) = context.cluster_bucket().await?;
+    let ClusterStore { objects: store, bucket } = context.cluster_store().await?;
     if !saved.write_draft(&store, &bucket).await? {
         return Err(Failure::with_advice(
             "a coordinator or another operator has just changed the cluster record",

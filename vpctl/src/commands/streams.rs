@@ -15,7 +15,7 @@ use crate::view::units::format_duration;
 
 pub async fn run(context: &Context, screen: &Screen, arguments: StreamsArguments) -> Exit {
     let owner = arguments.owner.as_deref().unwrap_or(context.first_user());
-    let web = context.web_store().await?;
+    let web = context.cluster_store().await?;
     match arguments.command {
         StreamsCommand::Create(options) => {
             show_key(screen, &web.create_stream(owner, options).await?)

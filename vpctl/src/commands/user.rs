@@ -2,7 +2,7 @@
 
 use serde_json::json;
 use vp_common::clock::unix_ms;
-use vp_store::web::WebStore;
+use vp_store::ClusterStore;
 use vp_store::web::tokens::{DAY_MS, generate_secret};
 use vp_store::web::users::UserChanges;
 
@@ -13,7 +13,7 @@ use crate::terminal::Screen;
 use crate::view;
 
 pub async fn run(context: &Context, screen: &Screen, command: UserCommand) -> Exit {
-    let web = context.web_store().await?;
+    let web = context.cluster_store().await?;
     match command {
         UserCommand::Add { name, quota_gb, keep_days, admin, password_stdin } => {
             // A new password without `--admin` does not demote an administrator.
@@ -66,7 +66,7 @@ pub async fn run(context: &Context, screen: &Screen, command: UserCommand) -> Ex
     }
 }
 
-async fn list(web: &WebStore, screen: &Screen) -> Exit {
+async fn list(web: &ClusterStore, screen: &Screen) -> Exit {
     let users = web.list_users().await?;
     screen.report_damaged(&users.damaged);
 

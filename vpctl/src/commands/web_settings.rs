@@ -10,7 +10,7 @@ use crate::terminal::Screen;
 
 /// Prints the settings, or replaces them with those in `file`.
 pub async fn run(context: &Context, screen: &Screen, file: Option<&Path>) -> Exit {
-    let web = context.web_store().await?;
+    let web = context.cluster_store().await?;
     let Some(file) = file else {
         screen.print_text(&String::from_utf8_lossy(&web.read_settings_file().await?));
         let settings = Listing::from_reads([web.read_settings().await.map(Some)])?;

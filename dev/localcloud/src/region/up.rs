@@ -173,7 +173,7 @@ impl Region {
         record.kafka_password = Some(trust.sealing_key.derive_password("kafka_admin"));
         record.zookeeper_password = Some(trust.sealing_key.derive_password("zookeeper_admin"));
         record.save(&state)?;
-        deployment.ship_recipes(&recipes).await?;
+        deployment.cluster_store().ship_recipes(&recipes).await.context("storing the recipes")?;
         step.done(progress, deploy::save_trust(&trust, &state)? || is_new);
         let step = Step::begin(progress, "stack");
         let settings = deploy::build_settings(&deployment, &record, options, spec).await?;

@@ -13,11 +13,12 @@ use vp_common::clock::unix_ms;
 use vp_jobs::keys::SHARED;
 
 use super::change::{Action, CONCURRENT_REQUESTS, Change, Request, already_damaged, format_time};
+use crate::store::ClusterStore;
 use crate::web::keys::{
     IDENTITIES, LIVE_INGEST, PREFIX, SETTINGS, STREAMS, is_credential, parse_user,
 };
 use crate::web::users::{Identity, User};
-use crate::web::{WebStore, settings::WebSettings, streams::Stream, tokens::Grant};
+use crate::web::{settings::WebSettings, streams::Stream, tokens::Grant};
 use crate::{Damaged, Error, Listing};
 
 type Differs = fn(&User, &User) -> bool;
@@ -35,7 +36,7 @@ const MAX_RECORD_BYTES: u64 = 4 << 20;
 const MAX_COMPARED_VERSIONS: usize = 100;
 
 /// Lists the changes, and the records that were already damaged at that time.
-pub async fn plan(web: &WebStore, to_unix_s: u64) -> Result<Listing<Change>, Error> {
+pub async fn plan(web: &ClusterStore, to_unix_s: u64) -> Result<Listing<Change>, Error> {
     let histories = web.objects.list_histories(&web.bucket, PREFIX, |_| true).await?;
     let mut users = histories.iter().filter(|history| parse_user(&history.key).is_some());
     if users.all(|user| user.at(to_unix_s).is_none()) {
@@ -82,7 +83,7 @@ fn choose_action(history: &History, to_unix_s: u64) -> Option<Action> {
 }
 
 struct Planner<'a> {
-    web: &'a WebStore,
+    web: &'a ClusterStore,
     to_unix_s: u64,
     /// The users' new epoch. It is the time, because the old epoch plus one may have been in use.
     epoch: u64,

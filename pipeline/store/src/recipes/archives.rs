@@ -10,9 +10,8 @@ use vp_jobs::recipe::compute_function_version;
 use vp_transcode::archives::PackedFunction;
 
 use super::catalog::Change;
-use super::storage::RecipeStore;
 use crate::error::Error;
-use crate::store::Store;
+use crate::store::{ClusterStore, Store};
 
 /// Receives what an archive contains, how many of its bytes are sent, and its size.
 pub type UploadProgress<'a> = &'a (dyn Fn(&str, u64, u64) + Sync);
@@ -37,7 +36,7 @@ pub async fn add_function(
     progress: UploadProgress<'_>,
 ) -> Result<AddedFunction, Error> {
     let function = &packed.function;
-    let recipes = RecipeStore::open(store)?;
+    let recipes = ClusterStore::open(store)?;
     let catalog = recipes.read_catalog().await?;
     catalog.check_function(name, function, may_replace)?;
 

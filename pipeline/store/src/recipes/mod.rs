@@ -7,4 +7,5 @@ mod storage;
 
 pub use archives::{AddedFunction, UploadProgress, add_function};
 pub use catalog::{Catalog, CatalogEntry, Change};
-pub use storage::RecipeStore;
+
+pub(crate) use crate::store::ClusterStore as RecipeStore;

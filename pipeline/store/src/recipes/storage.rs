@@ -2,7 +2,7 @@
 
 use futures::future::try_join_all;
 use serde_json::json;
-use vp_aws::s3::{ObjectStore, StoreError};
+use vp_aws::s3::StoreError;
 use vp_jobs::hash;
 use vp_jobs::keys::{self, RECIPE_CATALOG};
 use vp_jobs::recipe::{Function, Recipe, RecipeError, RecipeSource};
@@ -10,26 +10,11 @@ use vp_jobs::records::Submitted;
 
 use super::catalog::{Catalog, CatalogEntry, Change};
 use crate::error::Error;
-use crate::store::Store;
+use crate::store::ClusterStore;
 
-/// The recipes of one cluster.
-#[derive(Debug, Clone, Copy)]
-pub struct RecipeStore<'a> {
-    pub objects: &'a ObjectStore,
-    /// The cluster bucket.
-    pub bucket: &'a str,
-}
-
-impl<'a> RecipeStore<'a> {
-    pub fn open(store: &'a Store) -> Result<Self, Error> {
-        let Some(bucket) = &store.cluster else {
-            return Err(Error::refused("the cluster's bucket is unknown", "set VP_CLUSTER_BUCKET"));
-        };
-        Ok(Self { objects: &store.objects, bucket })
-    }
-
+impl ClusterStore {
     pub async fn read_catalog(&self) -> Result<Catalog, Error> {
-        let Some((json, _)) = self.objects.find(self.bucket, RECIPE_CATALOG).await? else {
+        let Some((json, _)) = self.objects.find(&self.bucket, RECIPE_CATALOG).await? else {
             let problem = format!("the bucket {} has no recipes", self.bucket);
             let advice = "`vpctl cloud up` or `vpctl dev up` stores the shipped ones";
             return Err(Error::refused(problem, advice));
@@ -51,7 +36,7 @@ impl<'a> RecipeStore<'a> {
             Some(version) => version,
             None => &self.find_current(name).await?.version,
         };
-        Ok(self.read_source(name, version).await?.parse().map_err(RecipeError::Invalid)?)
+        Ok(self.read_recipe_source(name, version).await?.parse().map_err(RecipeError::Invalid)?)
     }
 
     /// Like [`Self::load`], but refuses a removed function unless a batch has begun with it.
@@ -69,14 +54,18 @@ impl<'a> RecipeStore<'a> {
     }
 
     /// `version` may be any text, because it can come from an uploader.
-    pub async fn read_source(&self, name: &str, version: &str) -> Result<RecipeSource, Error> {
+    pub async fn read_recipe_source(
+        &self,
+        name: &str,
+        version: &str,
+    ) -> Result<RecipeSource, Error> {
         let unknown = RecipeError::UnknownVersion { name: name.into(), version: version.into() };
         if !hash::is_hash(version) {
             return Err(unknown.into());
         }
 
         let key = keys::recipe(version);
-        let source = match self.objects.read(self.bucket, &key).await {
+        let source = match self.read(&key).await {
             // `ingest` may not list this bucket, so S3 reports a missing key as 403.
             Err(error @ StoreError::Denied { .. }) if error.is_lasting_refusal() => None,
             Err(StoreError::Malformed { .. }) => {
@@ -88,7 +77,7 @@ impl<'a> RecipeStore<'a> {
     }
 
     /// Replaces the shipped recipes, and keeps those that operators have added.
-    pub async fn ship(&self, sources: &[RecipeSource]) -> Result<(), Error> {
+    pub async fn ship_recipes(&self, sources: &[RecipeSource]) -> Result<(), Error> {
         let entries = try_join_all(sources.iter().map(|source| self.store_version(source))).await?;
         self.update_catalog(async |catalog| {
             catalog.shipped.clone_from(&entries);
@@ -99,7 +88,7 @@ impl<'a> RecipeStore<'a> {
 
     /// Makes a recipe the current one of its name, with the current versions of its functions.
     /// Returns its version, and what has changed.
-    pub async fn add(
+    pub async fn add_recipe(
         &self,
         source: &RecipeSource,
         may_replace: bool,
@@ -117,7 +106,7 @@ impl<'a> RecipeStore<'a> {
     }
 
     /// Applies [`Catalog::remove`]. The recipe's versions stay, because jobs may need them.
-    pub async fn remove(&self, name: &str) -> Result<bool, Error> {
+    pub async fn remove_recipe(&self, name: &str) -> Result<bool, Error> {
         self.update_catalog(async |catalog| catalog.remove(name)).await
     }
 
@@ -132,7 +121,8 @@ impl<'a> RecipeStore<'a> {
             let change = catalog.check_function(name, function, may_replace)?;
             catalog.set_function(name, function);
             for recipe in catalog.list_recipes_with(name) {
-                let source = self.read_source(&recipe, &catalog.find(&recipe)?.version).await?;
+                let source =
+                    self.read_recipe_source(&recipe, &catalog.find(&recipe)?.version).await?;
                 let pinned = catalog.pin_functions(&source)?;
                 catalog.add(self.store_version(&pinned).await?);
             }
@@ -148,10 +138,10 @@ impl<'a> RecipeStore<'a> {
 
     /// Deletes the catalog only if it is damaged, and returns whether it was.
     pub async fn delete_damaged_catalog(&self) -> Result<bool, StoreError> {
-        let stored = self.objects.find(self.bucket, RECIPE_CATALOG).await?;
+        let stored = self.objects.find(&self.bucket, RECIPE_CATALOG).await?;
         let is_damaged = stored.is_some_and(|(json, _)| self.parse_catalog(&json).is_err());
         if is_damaged {
-            self.objects.delete(self.bucket, RECIPE_CATALOG).await?;
+            self.objects.delete(&self.bucket, RECIPE_CATALOG).await?;
         }
         Ok(is_damaged)
     }
@@ -159,9 +149,7 @@ impl<'a> RecipeStore<'a> {
     /// The key is a hash of the content, so overwriting a version can only repair it.
     async fn store_version(&self, source: &RecipeSource) -> Result<CatalogEntry, Error> {
         let entry = CatalogEntry::from_source(source).map_err(RecipeError::Invalid)?;
-        let key = keys::recipe(&entry.version);
-        let body = json!(source).to_string().into();
-        self.objects.put(self.bucket, &key, body, "application/json").await?;
+        self.write(&keys::recipe(&entry.version), source).await?;
         Ok(entry)
     }
 

@@ -5,9 +5,6 @@ pub mod keys;
 pub mod outbox;
 pub mod quota;
 pub mod settings;
-mod store;
 pub mod streams;
 pub mod tokens;
 pub mod users;
-
-pub use store::WebStore;

@@ -11,11 +11,11 @@ use vp_jobs::input::JobInput;
 use vp_jobs::records::Submitted;
 use vp_jobs::{JobId, keys};
 
-use super::WebStore;
 use super::settings::{GIGABYTE, UserLimits};
 use super::streams::StreamPath;
 use super::users::User;
 use crate::Store;
+use crate::store::ClusterStore;
 
 /// An owner's unfinished uploads.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
@@ -72,7 +72,7 @@ fn find_reached_limit(user: &User, limits: &UserLimits, bytes: u64, jobs: usize)
 /// S3 is unavailable, or the owner's own record is damaged.
 pub async fn check_broadcast(
     store: &Store,
-    web: &WebStore,
+    web: &ClusterStore,
     stream: &StreamPath,
     limits: &UserLimits,
 ) -> Result<Option<Limit>, StoreError> {
@@ -113,7 +113,7 @@ struct OpenBroadcast {
 
 async fn list_unfinished_uploads(
     store: &Store,
-    web: &WebStore,
+    web: &ClusterStore,
     owner: &str,
 ) -> Result<Vec<Reservation>, StoreError> {
     let record = web.objects.read_intact(&web.bucket, &super::keys::reservations(owner)).await?;

@@ -11,8 +11,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use vp_aws::s3::StoreError;
 
-use super::{WebStore, keys};
+use super::keys;
 use crate::Error;
+use crate::store::ClusterStore;
 
 pub const GIGABYTE: u64 = 1_000_000_000;
 
@@ -179,7 +180,7 @@ fn has_type(value: &Value, name: &Value) -> bool {
     }
 }
 
-impl WebStore {
+impl ClusterStore {
     /// Returns the file as the operator wrote it, even if it is damaged.
     pub async fn read_settings_file(&self) -> Result<Bytes, StoreError> {
         let object = self.objects.find(&self.bucket, keys::SETTINGS).await?;

@@ -11,9 +11,10 @@ use vp_common::clock::unix_ms;
 use vp_jobs::keys::is_owner;
 use vp_jobs::{Plan, hash};
 
+use super::keys;
 use super::tokens::{Grant, generate_secret};
 use super::users::{User, check_name};
-use super::{WebStore, keys};
+use crate::store::ClusterStore;
 use crate::{Error, Listing};
 
 pub const ID_DIGITS: usize = 12;
@@ -143,7 +144,7 @@ fn unknown_stream(id_or_name: &str) -> Error {
     Error::missing("stream", id_or_name, "vpctl streams list")
 }
 
-impl WebStore {
+impl ClusterStore {
     /// Lists the streams of one owner or of all, each with the ETag of its record.
     pub async fn list_stream_etags(
         &self,

@@ -7,9 +7,10 @@ use vp_aws::s3::StoreError;
 use vp_common::clock::unix_ms;
 use vp_jobs::hash;
 
+use super::keys;
 use super::users::{User, check_name, require_user};
-use super::{WebStore, keys};
 use crate::Error;
+use crate::store::ClusterStore;
 
 pub const DAY_MS: u64 = 24 * 3600 * 1000;
 
@@ -59,7 +60,7 @@ pub fn generate_secret() -> String {
     uuid::Uuid::new_v4().simple().to_string()
 }
 
-impl WebStore {
+impl ClusterStore {
     /// Returns a new API token of this user.
     pub async fn create_token(
         &self,

@@ -11,8 +11,9 @@ use vp_common::clock::unix_ms;
 use vp_jobs::hash;
 use vp_jobs::keys::{SHARED, is_owner};
 
+use super::keys;
 use super::settings::GIGABYTE;
-use super::{WebStore, keys};
+use crate::store::ClusterStore;
 use crate::{Error, Listing};
 
 pub const MIN_PASSWORD_CHARACTERS: usize = 8;
@@ -119,7 +120,7 @@ impl UserChanges {
     }
 }
 
-impl WebStore {
+impl ClusterStore {
     pub async fn read_user(&self, name: &str) -> Result<Option<User>, StoreError> {
         self.read(&keys::user(name)).await
     }

@@ -6,6 +6,7 @@ use serde::Serialize;
 use vp_aws::s3::ObjectStore;
 use vp_common::clock::moment;
 use vp_log_shipper::audit::{self, Entry};
+use vp_store::ClusterStore;
 
 use super::log_archive::{self, Query};
 use crate::arguments::{AuditArguments, Format};
@@ -27,7 +28,7 @@ pub struct Row {
 
 pub async fn run(context: &Context, screen: &Screen, arguments: AuditArguments) -> Exit {
     let query = Query::for_audit(arguments.since, arguments.until.unwrap_or_default())?;
-    let (store, bucket) = context.cluster_bucket().await?;
+    let ClusterStore { objects: store, bucket } = context.cluster_store().await?;
 
     let mut rows = Vec::new();
     let keep = |row: Row| {

@@ -11,6 +11,7 @@ use vp_common::with_causes;
 use vp_log_shipper::Origin;
 use vp_log_shipper::audit::{self, Entry};
 use vp_pki::Who;
+use vp_store::ClusterStore;
 
 use crate::arguments::read_variable;
 use crate::context::Context;
@@ -85,7 +86,7 @@ pub struct Recorder {
 
 impl Recorder {
     pub async fn from_context(context: &Context) -> Result<Self, Failure> {
-        let (store, bucket) = context.cluster_bucket().await?;
+        let ClusterStore { objects: store, bucket } = context.cluster_store().await?;
         let certificate = context.certificate().ok().and_then(|files| files.certificate().ok());
         let operator = match certificate.map(|certificate| certificate.name.who) {
             Some(Who::Operator { name, .. }) => Some(name),

@@ -16,6 +16,7 @@ use vp_common::clock::{moment, unix_ms};
 use vp_common::{keys, with_causes};
 use vp_deploy::cluster::{Client, Cluster};
 use vp_proto::v1::{ClusterStatus, LogsRequest, SlotRef};
+use vp_store::ClusterStore;
 use vp_store::Listing;
 use vp_store::jobs::{self, Job, JobState};
 use vp_trace::TraceStore;
@@ -141,7 +142,7 @@ impl Bundle {
         since: Duration,
         screen: &Screen,
     ) -> Result<(), Failure> {
-        let (objects, bucket) = context.cluster_bucket().await?;
+        let ClusterStore { objects, bucket } = context.cluster_store().await?;
         let download = async |key| Ok::<_, Failure>(objects.get(&bucket, key).await?.0);
 
         let snapshot = tokio::time::timeout(S3_TIMEOUT, download(keys::LATEST_SNAPSHOT)).await;

@@ -15,7 +15,7 @@ use vp_deploy::cluster::startup::{Startup, wait_for_health};
 use vp_deploy::cluster::{Cluster, load_certificate};
 use vp_localcloud::region::{self, Progress, Region, RegionError, RegionStatus, UpOptions};
 use vp_pki::Rank;
-use vp_store::web::WebStore;
+use vp_store::ClusterStore;
 
 use crate::arguments::dev::{DevCommand, InstanceKind, UpArguments};
 use crate::arguments::{ContextArguments, quote_for_shell};
@@ -201,7 +201,7 @@ fn render_summary(region: &Region, options: &UpOptions, web_url: &str, took_ms: 
 async fn create_sign_in_url(region: &Region) -> Result<String, Failure> {
     let record = region.record();
     let objects = ObjectStore::new(&Session::load(record.endpoints()).await);
-    let web = WebStore { objects, bucket: record.names().buckets().cluster };
+    let web = ClusterStore { objects, bucket: record.names().buckets().cluster };
     web.ensure_user(&record.first_user, &record.web_password, true).await?;
     let token = web.invite(&record.first_user).await?;
     Ok(format!("{}#token={token}", region.page_url()))

@@ -139,7 +139,7 @@ impl Verification<'_> {
             commands.push(format!("vpctl jobs cancel {job}"));
         }
         if self.undo.has_user.take()
-            && self.cloud.deployment.web_store().remove_user(web::USER, true).await.is_err()
+            && self.cloud.deployment.cluster_store().remove_user(web::USER, true).await.is_err()
         {
             commands.push(format!("vpctl user remove --delete-videos {}", web::USER));
         }

@@ -134,7 +134,7 @@ impl Browser {
         let content_security_policy = read_header(&response, "content-security-policy").to_owned();
 
         run.undo.has_user.set(true);
-        let token = run.cloud.deployment.web_store().add_temporary_user(USER).await?;
+        let token = run.cloud.deployment.cluster_store().add_temporary_user(USER).await?;
         Ok(Self { clients, origin, content_security_policy, token })
     }
 
