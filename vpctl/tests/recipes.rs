@@ -164,13 +164,32 @@ async fn damaged_recipes_and_captions_are_named_and_can_be_replaced() {
     assert_eq!(succeed(&store, &["recipes", "show", "own"]), build_yaml(20));
 
     damage("cluster", keys::RECIPE_CATALOG, &["recipes", "list"]).await;
-    succeed(&store, &["recipes", "delete-damaged"]);
-    store.ship_recipes().await;
+    let reported = store.ship_recipes().await.unwrap().to_string();
+    assert!(reported.contains(keys::RECIPE_CATALOG) && reported.contains("delete-damaged"));
+    assert!(succeed(&store, &["recipes", "delete-damaged"]).contains("is deleted"));
+    run(&mut build_command(&store, &["recipes", "list"]), 1, &["has no recipes"]);
+    assert_eq!(store.ship_recipes().await, None);
     succeed(&store, &["recipes", "show", "web"]);
 
     damage("results", keys::CAPTIONS, &["captions", "show"]).await;
     succeed(&store, &["captions", "off"]);
     assert!(succeed(&store, &["captions", "show"]).contains("are off"));
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn deleting_a_damaged_catalog_never_undoes_a_concurrent_repair() {
+    let store = Store::start().await;
+    store.ship_recipes().await;
+    let recipes = store.cluster();
+    let (intact, _) = store.objects.get("cluster", keys::RECIPE_CATALOG).await.unwrap();
+    let write = |json| store.objects.put("cluster", keys::RECIPE_CATALOG, json, "text/plain");
+
+    for _ in 0..20 {
+        write("{".into()).await.unwrap();
+        tokio::try_join!(recipes.delete_damaged_catalog(), write(intact.clone())).unwrap();
+        recipes.find_current("web").await.unwrap();
+    }
 }
 
 #[test]

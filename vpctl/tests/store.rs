@@ -4,7 +4,7 @@ use std::{net::SocketAddr, process::Command};
 
 use tempfile::TempDir;
 use vp_aws::{Endpoints, Session, s3::ObjectStore};
-use vp_store::ClusterStore;
+use vp_store::{ClusterStore, Damaged};
 use vp_testkit::{
     program::Program,
     s3::{self, KEY},
@@ -48,9 +48,9 @@ impl Store {
     }
 
     /// Stores the shipped recipes, as a deployment does.
-    pub async fn ship_recipes(&self) {
+    pub async fn ship_recipes(&self) -> Option<Damaged> {
         let sources = vp_jobs::recipe::read_directory(SHIPPED_RECIPES.as_ref()).unwrap();
-        self.cluster().ship_recipes(&sources).await.unwrap();
+        self.cluster().ship_recipes(&sources).await.unwrap()
     }
 
     pub fn vpctl(&self) -> Command {

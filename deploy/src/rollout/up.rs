@@ -56,9 +56,9 @@ pub async fn apply(
 
     roll_out(cloud, plan, &trust, timeout).await?;
     // An upgrade changes the recipes last, so that a failed one leaves them as they were.
-    deployment.cluster_store().ship_recipes(&release.recipes).await?;
+    let damaged_catalog = deployment.cluster_store().ship_recipes(&release.recipes).await?;
     let damaged = reporter.run_step("open jobs", async |_| deployment.resume_jobs().await).await?;
-    for record in damaged {
+    for record in damaged_catalog.iter().chain(&damaged) {
         reporter.note(&format!("warning: {record}"));
     }
 

@@ -165,6 +165,8 @@ impl Ingester {
                 let reason = format!("The job cannot be planned: {error}.");
                 return self.refuse(job, State::Failed, reason).await;
             }
+            // `is_transient` looks for the inner error.
+            Err(vp_store::Error::S3(error)) => return Err(error).context("recipe"),
             Err(error) => return Err(error).context("recipe"),
         };
 

@@ -15,6 +15,7 @@ pub mod recipes;
 pub mod status;
 mod store;
 pub mod transcoder;
+mod update;
 pub mod web;
 
 pub use error::Error;

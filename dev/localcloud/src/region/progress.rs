@@ -14,6 +14,8 @@ pub enum Progress {
         took: Duration,
         changed: bool,
     },
+    /// The region starts despite this record.
+    Damaged(vp_store::Damaged),
 }
 
 /// Receives the progress.

@@ -15,7 +15,7 @@ use super::down::orphans;
 use super::error::RegionError;
 use super::handle::Region;
 use super::options::{UpOptions, new_record};
-use super::progress::{Report, Step};
+use super::progress::{Progress, Report, Step};
 use super::record::{MARK, Record};
 use super::services::{
     self, CONTROL_API, CONTROL_API_PORT, INSTANCE_MANAGER, LAMBDA, LAMBDA_PORT, LOAD_BALANCER,
@@ -173,7 +173,10 @@ impl Region {
         record.kafka_password = Some(trust.sealing_key.derive_password("kafka_admin"));
         record.zookeeper_password = Some(trust.sealing_key.derive_password("zookeeper_admin"));
         record.save(&state)?;
-        deployment.cluster_store().ship_recipes(&recipes).await.context("storing the recipes")?;
+        let shipping = deployment.cluster_store().ship_recipes(&recipes).await;
+        if let Some(damage) = shipping.context("storing the recipes")? {
+            progress(Progress::Damaged(damage));
+        }
         step.done(progress, deploy::save_trust(&trust, &state)? || is_new);
         let step = Step::begin(progress, "stack");
         let settings = deploy::build_settings(&deployment, &record, options, spec).await?;

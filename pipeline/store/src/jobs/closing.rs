@@ -10,6 +10,7 @@ use vp_jobs::{JobId, keys};
 
 use super::reading::measure_outputs;
 use crate::Error;
+use crate::update::{Stored, update};
 
 /// A record with all its fields, including those that this release does not know.
 type Record = Map<String, Value>;
@@ -20,19 +21,13 @@ pub async fn refuse(
     bucket: &str,
     result: &JobResult,
 ) -> Result<(), StoreError> {
-    let body = serde_json::to_vec(result).unwrap_or_default();
-    let key = keys::result(&result.job);
-
     // The write is conditional, because the driver also writes the result of a job that has been
     // without a plan for long, to say what it waits for.
-    loop {
-        let (old_json, etag) = objects.find(bucket, &key).await?.unzip();
-        let old = old_json.and_then(|json| serde_json::from_slice::<JobResult>(&json).ok());
-        let is_final = old.is_some_and(|old| old.state.is_final());
-        if is_final || objects.put_if(bucket, &key, etag.as_deref(), body.clone().into()).await? {
-            return Ok(());
-        }
-    }
+    let replace_unless_final = async |stored: Stored<JobResult>| {
+        let is_final = matches!(stored, Ok(Some(old)) if old.state.is_final());
+        Ok(((!is_final).then(|| result.clone()), ()))
+    };
+    update(objects, bucket, &keys::result(&result.job), replace_unless_final).await
 }
 
 /// Closes a job if its result is final, and returns whether it is. That includes awaiting

@@ -1,7 +1,6 @@
 //! Reads and writes the catalog and the versions of recipes.
 
 use futures::future::try_join_all;
-use serde_json::json;
 use vp_aws::s3::StoreError;
 use vp_jobs::hash;
 use vp_jobs::keys::{self, RECIPE_CATALOG};
@@ -10,16 +9,19 @@ use vp_jobs::records::Submitted;
 
 use super::catalog::{Catalog, CatalogEntry, Change};
 use crate::error::Error;
+use crate::listing::Damaged;
 use crate::store::ClusterStore;
+use crate::update::{Stored, update};
+
+const CATALOG_REPAIR: &str = "restore it, or run `vpctl recipes delete-damaged`";
 
 impl ClusterStore {
     pub async fn read_catalog(&self) -> Result<Catalog, Error> {
-        let Some((json, _)) = self.objects.find(&self.bucket, RECIPE_CATALOG).await? else {
-            let problem = format!("the bucket {} has no recipes", self.bucket);
-            let advice = "`vpctl cloud up` or `vpctl dev up` stores the shipped ones";
-            return Err(Error::refused(problem, advice));
+        let stored = match self.read(RECIPE_CATALOG).await {
+            Err(StoreError::Malformed { place, reason }) => Err(Damaged { place, reason }),
+            read => Ok(read?),
         };
-        self.parse_catalog(&json)
+        self.require_catalog(stored)
     }
 
     /// Finds the recipe that a new job gets under this name.
@@ -42,7 +44,9 @@ impl ClusterStore {
     /// Like [`Self::load`], but refuses a removed function unless a batch has begun with it.
     pub async fn load_for_job(&self, job: &Submitted) -> Result<Recipe, Error> {
         let recipe = self.load(&job.recipe, job.recipe_version.as_deref()).await?;
-        if !recipe.functions.is_empty() && job.input.batch_item().is_none() {
+        // The current version of a recipe has only current functions.
+        let may_be_outdated = job.recipe_version.is_some() && job.input.batch_item().is_none();
+        if may_be_outdated && !recipe.functions.is_empty() {
             let catalog = self.read_catalog().await?;
             for (name, version) in &recipe.functions {
                 if !catalog.allows_function(name, version) {
@@ -76,14 +80,20 @@ impl ClusterStore {
         Ok(source.filter(|source: &RecipeSource| source.name == name).ok_or(unknown)?)
     }
 
-    /// Replaces the shipped recipes, and keeps those that operators have added.
-    pub async fn ship_recipes(&self, sources: &[RecipeSource]) -> Result<(), Error> {
+    /// Replaces the shipped recipes, and keeps those that operators have added. A damaged catalog
+    /// is returned and left as it is, because the operator may be able to rescue those.
+    pub async fn ship_recipes(&self, sources: &[RecipeSource]) -> Result<Option<Damaged>, Error> {
         let entries = try_join_all(sources.iter().map(|source| self.store_version(source))).await?;
-        self.update_catalog(async |catalog| {
-            catalog.shipped.clone_from(&entries);
-            Ok(())
-        })
-        .await
+        let replace_shipped = async |stored: Stored<Catalog>| match stored {
+            Ok(old) => {
+                let catalog = Catalog { shipped: entries.clone(), ..old.unwrap_or_default() };
+                Ok((Some(catalog), None))
+            }
+            Err(Damaged { place, reason }) => {
+                Ok((None, Some(Damaged { place, reason: format!("{reason}; {CATALOG_REPAIR}") })))
+            }
+        };
+        update(&self.objects, &self.bucket, RECIPE_CATALOG, replace_shipped).await
     }
 
     /// Makes a recipe the current one of its name, with the current versions of its functions.
@@ -93,8 +103,6 @@ impl ClusterStore {
         source: &RecipeSource,
         may_replace: bool,
     ) -> Result<(String, Change), Error> {
-        // Only a deployment may begin a catalog, because this might be the wrong bucket.
-        self.read_catalog().await?;
         self.update_catalog(async |catalog| {
             let pinned =
                 catalog.pin_functions(source).map_err(|error| Error::Invalid(error.to_string()))?;
@@ -136,14 +144,14 @@ impl ClusterStore {
         self.update_catalog(async |catalog| catalog.remove_function(name)).await
     }
 
-    /// Deletes the catalog only if it is damaged, and returns whether it was.
+    /// Empties the catalog only if it is damaged, and returns whether it was. An empty one counts
+    /// as missing. Unlike a deletion, the conditional write cannot undo somebody's repair.
     pub async fn delete_damaged_catalog(&self) -> Result<bool, StoreError> {
-        let stored = self.objects.find(&self.bucket, RECIPE_CATALOG).await?;
-        let is_damaged = stored.is_some_and(|(json, _)| self.parse_catalog(&json).is_err());
-        if is_damaged {
-            self.objects.delete(&self.bucket, RECIPE_CATALOG).await?;
-        }
-        Ok(is_damaged)
+        let empty_if_damaged = async |stored: Stored<Catalog>| {
+            let is_damaged = stored.is_err();
+            Ok((is_damaged.then(Catalog::default), is_damaged))
+        };
+        update(&self.objects, &self.bucket, RECIPE_CATALOG, empty_if_damaged).await
     }
 
     /// The key is a hash of the content, so overwriting a version can only repair it.
@@ -153,33 +161,27 @@ impl ClusterStore {
         Ok(entry)
     }
 
-    fn parse_catalog(&self, json: &[u8]) -> Result<Catalog, Error> {
-        serde_json::from_slice(json).map_err(|error| {
-            let problem = format!("s3://{}/{RECIPE_CATALOG} is damaged: {error}", self.bucket);
-            Error::refused(problem, "restore it, or run `vpctl recipes delete-damaged`")
-        })
-    }
-
-    /// Repeats `change` if somebody else has written the catalog in the meantime.
     async fn update_catalog<T>(
         &self,
         change: impl AsyncFn(&mut Catalog) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        let Self { objects, bucket } = self;
-        loop {
-            let (old_json, etag) = objects.find(bucket, RECIPE_CATALOG).await?.unzip();
-            let mut catalog = match old_json {
-                Some(json) => self.parse_catalog(&json)?,
-                None => Catalog::default(),
-            };
+        let apply = async |stored: Stored<Catalog>| {
+            let mut catalog = self.require_catalog(stored)?;
             let outcome = change(&mut catalog).await?;
+            Ok((Some(catalog), outcome))
+        };
+        update(&self.objects, &self.bucket, RECIPE_CATALOG, apply).await
+    }
 
-            let body = json!(catalog).to_string().into();
-            let is_written = objects.put_if(bucket, RECIPE_CATALOG, etag.as_deref(), body).await?;
-            // S3 also refuses the repetition of a write whose response was lost.
-            if is_written || objects.read(bucket, RECIPE_CATALOG).await? == Some(catalog) {
-                return Ok(outcome);
-            }
+    /// Only a deployment may begin a catalog, because this might be the wrong bucket.
+    fn require_catalog(&self, stored: Stored<Catalog>) -> Result<Catalog, Error> {
+        match stored {
+            Ok(Some(catalog)) if catalog != Catalog::default() => Ok(catalog),
+            Ok(_) => Err(Error::refused(
+                format!("the bucket {} has no recipes", self.bucket),
+                "`vpctl cloud up` or `vpctl dev up` stores the shipped ones",
+            )),
+            Err(damage) => Err(Error::refused(damage.to_string(), CATALOG_REPAIR)),
         }
     }
 }

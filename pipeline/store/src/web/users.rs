@@ -14,6 +14,7 @@ use vp_jobs::keys::{SHARED, is_owner};
 use super::keys;
 use super::settings::GIGABYTE;
 use crate::store::ClusterStore;
+use crate::update::{Stored, update};
 use crate::{Error, Listing};
 
 pub const MIN_PASSWORD_CHARACTERS: usize = 8;
@@ -234,20 +235,12 @@ impl ClusterStore {
         change: impl Fn(Result<Option<User>, Error>) -> Result<User, Error>,
     ) -> Result<User, Error> {
         check_name(name)?;
-        let key = keys::user(name);
-        loop {
-            let (json, etag) = self.objects.find(&self.bucket, &key).await?.unzip();
-            let stored = json.map(|json| serde_json::from_slice(&json)).transpose();
-            let user = change(stored.map_err(|error| {
-                let advice = format!("`vpctl user remove {name}` replaces it; the videos stay");
-                Error::refused(self.malformed(&key, error).to_string(), advice)
-            }))?;
-
-            let body = self.encode(&key, &user)?.into();
-            if self.objects.put_if(&self.bucket, &key, etag.as_deref(), body).await? {
-                return Ok(user);
-            }
-        }
+        let apply = async |stored: Stored<User>| {
+            let advice = format!("`vpctl user remove {name}` replaces it; the videos stay");
+            let user = change(stored.map_err(|damage| Error::refused(damage.to_string(), advice)))?;
+            Ok((Some(user.clone()), user))
+        };
+        update(&self.objects, &self.bucket, &keys::user(name), apply).await
     }
 
     /// Revoked tokens would otherwise stay in the user's list.

@@ -48,7 +48,13 @@ pub async fn deploy(
     }
 
     up::apply(cloud, release, plan, timeout).await?;
-    transcode_sample(&deployment.records(), &release.sample(), steps).await?;
+    match deployment.cluster_store().read_catalog().await {
+        // The sample would wait until the operator has repaired the catalog.
+        Err(error @ vp_store::Error::Refused { .. }) => {
+            screen.note(&format!("warning: no video can be transcoded, because {error}"));
+        }
+        _ => transcode_sample(&deployment.records(), &release.sample(), steps).await?,
+    }
     if deployment.read_apply_version().await? != Some(release.apply_version) {
         screen.note("Once you trust this release, run `vpctl cloud finalize`.");
     }

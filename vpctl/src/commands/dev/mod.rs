@@ -291,6 +291,7 @@ fn show_steps(screen: &Screen, unchanged: &str) -> impl FnMut(Progress) {
             Progress::Done { step, took, changed } => {
                 print_step(screen, step, took, if changed { "" } else { &unchanged });
             }
+            Progress::Damaged(record) => screen.report_damaged(&[record]),
         }
     }
 }
