@@ -1,6 +1,6 @@
 //! Tests `vpctl jobs` with a real S3 server.
 
-use std::{fs::File, future::ready};
+use std::{fs::File, future::ready, process::Command};
 
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
@@ -124,6 +124,15 @@ async fn a_job_says_that_no_driver_runs() {
     let status = ClusterStatus { jobs_blocked: Some("No driver.".into()), ..Default::default() };
     store.objects.write_once("cluster", "status.json", &status).await.unwrap();
     assert!(show().contains("waiting  No driver."), "{}", show());
+
+    let upload = Upload { bucket: "uploads".into(), key: "a".into(), etag: "e".into(), size: 8 };
+    let submitted = Submitted::from_upload(upload, "web", None);
+    let job = &submitted.job;
+    let claim = json!({"job": job, "state": "processing", "generation": 1});
+    store.objects.write_once("results", &keys::submitted(job), &submitted).await.unwrap();
+    store.objects.write_once("results", &keys::result(job), &claim).await.unwrap();
+    store.objects.put("results", &keys::open(job), "".into(), "text/plain").await.unwrap();
+    assert!(run(store.vpctl().args(["-o", "json", "jobs", "list"]), 0, &[]).contains("No driver."));
 }
 
 #[tokio::test]
@@ -171,6 +180,53 @@ async fn an_open_job_is_traced_without_pages_that_are_damaged_or_too_large() {
         assert_eq!(trace["is_partial"], is_partial);
         assert_eq!(trace["spans"].as_array().unwrap().len(), 1, "{trace}");
     }
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn a_job_is_closed_only_with_the_outputs_that_it_announces() {
+    let store = Store::start().await;
+    let objects = &store.objects;
+    let job = &JobId::from_upload("uploads", "clip.mp4", "e", "default");
+    let key = keys::output(job, NAME);
+    let output =
+        json!({"name": NAME, "key": key, "bytes": 3, "sha256": "", "content_type": "", "newer": 7});
+    let result = json!({"job": job, "state": "done", "generation": 1, "outputs": [output]});
+    let write = async |key: &str, content: String| {
+        objects.put("results", key, content.into(), "text/plain").await.unwrap();
+    };
+    let close = || jobs::close_if_final(objects, "results", job, ready(Ok(())));
+
+    write(&keys::result(job), "{".into()).await;
+    assert!(!close().await.unwrap());
+    write(&keys::result(job), "{}".into()).await;
+    assert!(close().await.unwrap_err().to_string().contains(&keys::result(job)));
+
+    write(&keys::result(job), result.to_string()).await;
+    assert!(close().await.is_err(), "the output is missing");
+    write(&key, "12".into()).await;
+    assert!(close().await.is_err(), "the output is too short");
+    write(&key, "123".into()).await;
+    assert!(close().await.unwrap());
+
+    let closed: Value = objects.read("results", &keys::closed(job)).await.unwrap().unwrap();
+    assert_eq!(closed["outputs"][0]["newer"], 7);
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn a_bundle_has_all_fields_of_a_valid_record_and_names_a_damaged_one() {
+    let store = Store::start().await;
+    let mut status = json!(ClusterStatus::default());
+    status["newer"] = 7.into();
+    store.objects.write_once("cluster", "status.json", &status).await.unwrap();
+    store.objects.write_once("cluster", "history.json", &json!({"samples": 1})).await.unwrap();
+
+    let file = store.directory.path().join("bundle.tar.gz");
+    let report = run(store.vpctl().args(["-o", "json", "bundle"]).arg(&file), 0, &[]);
+    let report: Value = serde_json::from_str(&report).unwrap();
+    assert!(report["missing"]["history.json"].is_string(), "{report}");
+    assert!(run(Command::new("tar").arg("-xzOf").arg(file), 0, &[]).contains(r#""newer": 7"#));
 }
 
 /// Submits a file of zeros, and returns its job.

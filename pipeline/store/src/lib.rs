@@ -16,8 +16,10 @@ pub mod status;
 mod store;
 pub mod transcoder;
 mod update;
+mod verbatim;
 pub mod web;
 
 pub use error::Error;
 pub use listing::{Damaged, Listing};
 pub use store::{ClusterStore, Store};
+pub use verbatim::Verbatim;

@@ -9,7 +9,7 @@ use vp_jobs::records::{CancelRequest, LAST_UNIX_MS, Submitted};
 use vp_jobs::{JobId, keys};
 
 use super::job::{Job, JobState};
-use super::reading::{CONCURRENT_REQUESTS, measure_outputs};
+use super::reading::{CONCURRENT_REQUESTS, list_outputs, measure_outputs};
 use super::submission::{describe_upload, identify, register};
 use crate::{Error, Store};
 
@@ -56,7 +56,7 @@ pub async fn delete(store: &Store, job: &Job) -> Result<(), Error> {
 
     if let Some(Upload { key, size, .. }) = find_original(store, job).await? {
         if is_retry(key) {
-            let bytes = size + measure_outputs(objects, results, id).await?;
+            let bytes = size + measure_outputs(&list_outputs(objects, results, id).await?);
             let marker = keys::deleted_retry(keys::owner(key), LAST_UNIX_MS - unix_ms(), id, bytes);
             objects.put(results, &marker, Vec::new().into(), "text/plain").await?;
         }

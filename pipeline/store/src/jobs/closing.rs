@@ -1,19 +1,24 @@
 //! Ends jobs, for the Lambdas `ingest` and `publish`. A repeated call changes nothing.
 
 use bytes::Bytes;
-use serde::Deserialize;
-use serde_json::{Map, Value};
+use serde::Serialize;
 use vp_aws::s3::{ObjectStore, StoreError};
 use vp_common::clock::unix_ms;
 use vp_jobs::records::{JobResult, Manifest, Output, State, Submitted};
 use vp_jobs::{JobId, keys};
 
-use super::reading::measure_outputs;
-use crate::Error;
+use super::reading::{list_outputs, measure_outputs};
 use crate::update::{Stored, update};
+use crate::{Error, Verbatim};
 
-/// A record with all its fields, including those that this release does not know.
-type Record = Map<String, Value>;
+/// A [`vp_jobs::records::Closed`] that keeps the fields of a newer driver, because an upgrade
+/// replaces the driver before the Lambda `publish`.
+#[derive(Serialize)]
+struct ClosedCopy {
+    #[serde(flatten)]
+    result: Verbatim<JobResult>,
+    closed_unix_ms: u64,
+}
 
 /// Writes the final result of a job that has no plan, unless it has already ended.
 pub async fn refuse(
@@ -43,9 +48,14 @@ pub async fn close_if_final(
 ) -> Result<bool, Error> {
     let key = keys::result(job);
     let damaged = |reason| StoreError::Malformed { place: format!("{bucket}/{key}"), reason };
-    // The driver replaces a result that is not even JSON, which causes another event.
-    let Some(record) = objects.read_intact::<Record>(bucket, &key).await? else { return Ok(false) };
-    let result = JobResult::deserialize(&record).map_err(|error| damaged(error.to_string()))?;
+    let Some((json, _)) = objects.find(bucket, &key).await? else { return Ok(false) };
+    let stored: Verbatim<JobResult> = match serde_json::from_slice(&json) {
+        Ok(stored) => stored,
+        Err(error) if error.is_data() => return Err(damaged(error.to_string()).into()),
+        // The driver replaces a result that is not even JSON, which causes another event.
+        Err(_) => return Ok(false),
+    };
+    let result = stored.record();
     if result.job != *job {
         return Err(damaged(format!("it has the wrong job id {}", result.job)).into());
     }
@@ -53,16 +63,19 @@ pub async fn close_if_final(
         return Ok(false);
     }
 
+    let files = list_outputs(objects, bucket, job).await?;
     for Output { name, key, bytes, .. } in &result.outputs {
-        if *key != keys::output(job, name) || objects.head(bucket, key).await?.size != *bytes {
+        let is_stored = files.iter().any(|file| file.key == *key && file.size == *bytes);
+        if *key != keys::output(job, name) || !is_stored {
             return Err(Error::Invalid(format!("{key} is not the output {name} of {bytes} bytes")));
         }
     }
-    publish_outputs(objects, bucket, result).await?;
+    publish_outputs(objects, bucket, result.clone(), measure_outputs(&files)).await?;
 
     // The trace comes first, so that a client that sees the job closed can read it.
     let trace_result = save_trace.await;
-    objects.write_once(bucket, &keys::closed(job), &build_closed(record, unix_ms())).await?;
+    let closed = ClosedCopy { result: stored, closed_unix_ms: unix_ms() };
+    objects.write_once(bucket, &keys::closed(job), &closed).await?;
 
     // A job that was already closed is cleaned up too, because that invocation may have died.
     // The marker goes first, so that a task that ends later misses it and deletes its files.
@@ -79,10 +92,11 @@ async fn publish_outputs(
     objects: &ObjectStore,
     bucket: &str,
     JobResult { job, state, outputs, .. }: JobResult,
+    stored_bytes: u64,
 ) -> Result<(), StoreError> {
     let submitted = objects.read_intact::<Submitted>(bucket, &keys::submitted(&job)).await?;
     let Some(submitted) = submitted else { return Ok(()) };
-    if let Some(marker) = submitted.outputs_marker(measure_outputs(objects, bucket, &job).await?) {
+    if let Some(marker) = submitted.outputs_marker(stored_bytes) {
         objects.put(bucket, &marker, Bytes::new(), "text/plain").await?;
     }
 
@@ -91,13 +105,6 @@ async fn publish_outputs(
         objects.write_once(bucket, &keys::manifest(&manifest.job), &manifest).await?;
     }
     Ok(())
-}
-
-/// Builds a [`vp_jobs::records::Closed`] without that type, which would drop the fields of a newer
-/// driver. An upgrade replaces the driver before this Lambda.
-fn build_closed(mut result: Record, closed_unix_ms: u64) -> Record {
-    result.insert("closed_unix_ms".to_owned(), closed_unix_ms.into());
-    result
 }
 
 #[cfg(test)]
@@ -110,9 +117,10 @@ mod tests {
     #[test]
     fn a_closed_record_keeps_a_field_of_a_newer_release() {
         let result = json!({"job": "0".repeat(20), "state": "done", "generation": 1, "newer": 7});
-        let closed = build_closed(serde_json::from_value(result).unwrap(), 5);
+        let result = serde_json::from_value(result).unwrap();
+        let closed = json!(ClosedCopy { result, closed_unix_ms: 5 });
 
         assert_eq!(closed["newer"], 7);
-        assert_eq!(Closed::deserialize(&closed).unwrap().closed_unix_ms, 5);
+        assert_eq!(serde_json::from_value::<Closed>(closed).unwrap().closed_unix_ms, 5);
     }
 }

@@ -2,7 +2,7 @@
 
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::de::DeserializeOwned;
-use vp_aws::s3::{ObjectStore, StoreError};
+use vp_aws::s3::{Listed, ObjectStore, StoreError};
 use vp_jobs::input::Upload;
 use vp_jobs::records::{Closed, JobResult, LAST_UNIX_MS, State, Submitted};
 use vp_jobs::{JobId, Plan, keys};
@@ -15,25 +15,38 @@ pub(super) const CONCURRENT_REQUESTS: usize = 16;
 
 /// Reads all records of a job.
 pub async fn read(store: &Store, id: &JobId) -> Result<Job, StoreError> {
+    let mut job = read_without_status(store, id).await?;
+    explain_waiting(store, std::slice::from_mut(&mut job)).await;
+    Ok(job)
+}
+
+async fn read_without_status(store: &Store, id: &JobId) -> Result<Job, StoreError> {
     let mut job = Job::from_records(id, Box::pin(read_records(store, id)).await?);
 
     if job.is_finished() && !job.outputs.is_empty() {
-        let stored = store.objects.list(&store.results, &keys::output(id, "")).await?;
+        let stored = list_outputs(&store.objects, &store.results, id).await?;
         for output in &job.outputs {
             if stored.iter().all(|object| object.key != output.key) {
                 job.outputs_deleted.push(output.name.clone());
             }
         }
     }
+    Ok(job)
+}
 
-    if matches!(job.state, JobState::Queued | JobState::Processing)
-        && !job.lacks_only_captions()
+/// Tells the jobs that wait for the driver if the cluster cannot run any.
+async fn explain_waiting(store: &Store, jobs: &mut [Job]) {
+    let is_waiting = |job: &Job| {
+        matches!(job.state, JobState::Queued | JobState::Processing) && !job.lacks_only_captions()
+    };
+    if jobs.iter().any(is_waiting)
         && let Some(status) = status::read_if_possible(store).await
         && let Some(reason) = status.jobs_blocked
     {
-        job.reason = Some(reason);
+        for job in jobs.iter_mut().filter(|job| is_waiting(job)) {
+            job.reason = Some(reason.clone());
+        }
     }
-    Ok(job)
 }
 
 async fn read_records(store: &Store, id: &JobId) -> Result<Records, StoreError> {
@@ -161,23 +174,29 @@ pub async fn list(store: &Store, limit: usize) -> Result<Listing<Job>, StoreErro
     let (newest, mut open) = tokio::try_join!(list(keys::NEWEST), list(keys::OPEN))?;
     open.retain(|id| !newest.contains(id));
 
-    let reads = stream::iter(newest.iter().chain(&open)).map(|id| read(store, id));
+    let reads = stream::iter(newest.iter().chain(&open)).map(|id| read_without_status(store, id));
     let mut jobs: Vec<Job> = reads.buffered(CONCURRENT_REQUESTS).try_collect().await?;
     // A late event can write the marker of a deleted job again.
     jobs.retain(|job| job.submitted.is_some() || !job.damaged.is_empty());
+    explain_waiting(store, &mut jobs).await;
+
     let damaged = jobs.iter().flat_map(|job| job.damaged.clone()).collect();
     Ok(Listing { records: jobs, damaged })
 }
 
-/// Adds up the stored outputs, including those that a failed or cancelled job has left behind.
-pub(super) async fn measure_outputs(
+/// Lists the stored outputs, including those that a failed or cancelled job has left behind.
+pub(super) async fn list_outputs(
     objects: &ObjectStore,
     results: &str,
     id: &JobId,
-) -> Result<u64, StoreError> {
-    let stored = objects.list(results, &keys::output(id, "")).await?;
-    let outputs = stored.iter().filter(|object| object.key != keys::manifest(id));
-    Ok(outputs.map(|object| object.size).sum())
+) -> Result<Vec<Listed>, StoreError> {
+    let mut files = objects.list(results, &keys::output(id, "")).await?;
+    files.retain(|file| file.key != keys::manifest(id));
+    Ok(files)
+}
+
+pub(super) fn measure_outputs(files: &[Listed]) -> u64 {
+    files.iter().map(|file| file.size).sum()
 }
 
 /// Lists the jobs that `publish` has yet to close.

@@ -11,14 +11,16 @@ use std::time::Duration;
 
 use flate2::{Compression, write::GzEncoder};
 use futures::{StreamExt, stream};
-use serde_json::{Value, json};
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::json;
 use vp_common::clock::{moment, unix_ms};
 use vp_common::{keys, with_causes};
+use vp_deploy::SavedState;
 use vp_deploy::cluster::{Client, Cluster};
 use vp_proto::v1::{ClusterStatus, LogsRequest, SlotRef};
-use vp_store::ClusterStore;
-use vp_store::Listing;
 use vp_store::jobs::{self, Job, JobState};
+use vp_store::status::{self, History};
+use vp_store::{ClusterStore, Listing, Verbatim};
 use vp_trace::TraceStore;
 
 use self::redact::Redactor;
@@ -96,8 +98,9 @@ impl Bundle {
         result.map_err(|failure| self.missing.insert(part.to_owned(), with_causes(&failure))).ok()
     }
 
-    fn add_json(&mut self, path: &str, result: Result<Value, Failure>) {
-        if let Some(mut value) = self.note_failure(path, result) {
+    fn add_json(&mut self, path: &str, result: Result<impl Serialize, Failure>) {
+        if let Some(record) = self.note_failure(path, result) {
+            let mut value = json!(record);
             self.redactor.redact_json(&mut value);
             self.files.insert(path.to_owned(), format!("{value:#}\n"));
         }
@@ -109,13 +112,13 @@ impl Bundle {
     ) -> Result<(), Failure> {
         let cluster = cluster?;
         let status = cluster.status().await?;
-        self.add_json("status.json", Ok(json!(model::Status::from(status.clone()))));
+        self.add_json("status.json", Ok(model::Status::from(status.clone())));
 
         let plan = cluster.plan().await.map_err(Failure::from);
         if plan.is_ok() {
             self.add_log_tails(&cluster, &status).await;
         }
-        self.add_json("plan.json", plan.map(|plan| json!(model::Plan::from(plan))));
+        self.add_json("plan.json", plan.map(model::Plan::from));
         Ok(())
     }
 
@@ -148,9 +151,12 @@ impl Bundle {
         let snapshot = tokio::time::timeout(S3_TIMEOUT, download(keys::LATEST_SNAPSHOT)).await;
         let snapshot = snapshot.map_err(|_| Failure::Refused("S3 does not answer".to_owned()))?;
         self.add_json("state.json", snapshot.and_then(|bytes| parse_state(&bytes)));
-        for (path, key) in [("last-status.json", keys::STATUS), ("history.json", keys::HISTORY)] {
-            self.add_json(path, download(key).await.and_then(|bytes| parse_json(&bytes)));
-        }
+        let status = download(keys::STATUS).await;
+        let status = status.and_then(|json| parse_record::<status::ClusterStatus>(&json));
+        self.add_json("last-status.json", status);
+        let history = download(keys::HISTORY).await;
+        self.add_json("history.json", history.and_then(|json| parse_record::<History>(&json)));
+
         let added = self.add_jobs(context).await;
         self.note_failure("jobs.json", added);
 
@@ -169,7 +175,7 @@ impl Bundle {
         let store = context.store().await?;
         let Listing { records: jobs, damaged } = jobs::list(&store, JOBS).await?;
         self.missing.extend(damaged.into_iter().map(|record| (record.place, record.reason)));
-        self.add_json("jobs.json", Ok(json!(jobs)));
+        self.add_json("jobs.json", Ok(&jobs));
 
         let traces = TraceStore {
             store: &store.objects,
@@ -178,7 +184,7 @@ impl Bundle {
         };
         for Job { job: id, .. } in jobs.iter().filter(|job| job.state != JobState::Done) {
             let trace = traces.read(id, unix_ms()).await.map_err(Failure::from);
-            self.add_json(&format!("traces/{id}.json"), trace.map(|trace| json!(trace)));
+            self.add_json(&format!("traces/{id}.json"), trace);
         }
         Ok(())
     }
@@ -244,12 +250,13 @@ fn to_file_name(name: &str) -> String {
     name.chars().take(100).map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).collect()
 }
 
-fn parse_json(bytes: &[u8]) -> Result<Value, Failure> {
-    serde_json::from_slice(bytes).map_err(|error| Failure::malformed("the object", error))
+/// The record may come from a newer release, whose additional fields belong in a bug report.
+fn parse_record<T: DeserializeOwned>(json: &[u8]) -> Result<Verbatim<T>, Failure> {
+    serde_json::from_slice(json).map_err(|error| Failure::malformed("the object", error))
 }
 
-fn parse_state(snapshot: &[u8]) -> Result<Value, Failure> {
+fn parse_state(snapshot: &[u8]) -> Result<Verbatim<SavedState>, Failure> {
     let (_, state) = vp_common::snapshot::parse(snapshot)
         .map_err(|reason| Failure::malformed("the snapshot", reason))?;
-    parse_json(state)
+    parse_record(state)
 }
