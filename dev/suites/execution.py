@@ -1,4 +1,4 @@
-"""Runs suites as processes, and stops all that they have started when it is interrupted."""
+"""Runs suites as processes, and stops all that they have started however they end."""
 
 import contextlib
 import ctypes
@@ -55,6 +55,10 @@ def run_suites(suites: Sequence[Suite], at_once: int) -> list[Result]:
         stop(running.keys())
         raise
 
+    # A test that was killed, by a signal or after its deadline, has not removed its region.
+    if not all(result.is_ok for result in results):
+        wait_for_children()
+    kill_children()
     return results
 
 
@@ -100,12 +104,20 @@ def stop(process_groups: Iterable[int]) -> None:
         # The terminal may be gone.
         with contextlib.suppress(OSError):
             print(f"Stopping within {GRACE_SECONDS} s. Ctrl-C again kills at once.", flush=True)
-        deadline = time.monotonic() + GRACE_SECONDS
-        while list_children() and time.monotonic() < deadline:
-            time.sleep(0.2)
+        wait_for_children()
 
-    # Each round turns the next generation into children.
     signal.signal(signal.SIGINT, signal.SIG_IGN)
+    kill_children()
+
+
+def wait_for_children() -> None:
+    deadline = time.monotonic() + GRACE_SECONDS
+    while list_children() and time.monotonic() < deadline:
+        time.sleep(0.2)
+
+
+def kill_children() -> None:
+    # Each round turns the next generation into children.
     deadline = time.monotonic() + KILL_SECONDS
     while (children := list_children()) and time.monotonic() < deadline:
         for pid in children:

@@ -26,13 +26,14 @@ def empty_clone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     Path("web/tests").mkdir(parents=True)
 
 
-def start(suites: str, *arguments: str) -> subprocess.Popen[str]:
+def start(suites: str, *arguments: str, grace_seconds: int = 60) -> subprocess.Popen[str]:
     program = [
-        "import run",
+        "import execution, run",
         "from table import *",
         f"TIERS['test'] = [{suites}]",
         "run.NEEDS = {'met_': 'true', 'unmet_': 'false'}",
         "run.AT_ONCE = 2",
+        f"execution.GRACE_SECONDS = {grace_seconds}",
         "exit(run.main())",
     ]
     command = [sys.executable, "-c", "\n".join(program), "test", *arguments]
@@ -153,3 +154,13 @@ def test_an_interrupt_lets_suites_clean_up_and_ends_their_daemons(interrupt: int
     assert runner.wait(DEADLINE_SECONDS) == 130
     assert not Path("/proc", Path("pid").read_text().strip()).exists()
     assert not Path("later").exists()
+
+
+@pytest.mark.parametrize(("ending", "exit_code"), [("kill -INT $$", 1), ("true", 0)])
+def test_no_daemon_outlives_a_suite_that_has_ended(ending: str, exit_code: int) -> None:
+    command = f"setsid sleep 600 & echo $! >pid; {ending}"
+
+    runner = start(f"Suite('a', {command!r})", grace_seconds=0)
+
+    assert runner.wait(DEADLINE_SECONDS) == exit_code
+    assert not Path("/proc", Path("pid").read_text().strip()).exists()
