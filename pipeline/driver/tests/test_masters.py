@@ -1,6 +1,7 @@
 """The driver follows the Spark masters through failovers and moves."""
 
 import json
+import socket
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,14 @@ def describe_master(status: str, *apps: str) -> bytes:
     listed = [{"id": app, "name": masters.APP_NAME} for app in apps]
     state = {"url": "spark://master:7077", "status": status, "activeapps": listed}
     return json.dumps(state).encode()
+
+
+def test_a_master_that_never_responds_counts_as_unreachable(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(masters, "RESPONSE_TIMEOUT_S", 0.1)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        assert masters.read_page(*silent.getsockname()) == {}
 
 
 def test_the_driver_waits_until_the_standby_has_recovered(

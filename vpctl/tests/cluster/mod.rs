@@ -194,6 +194,13 @@ async fn without_a_leader_the_search_ends_with_an_error() {
     run(&mut vpctl(&serve(follower).0, "plan"), 1, &["no coordinator leads"]);
 }
 
+#[test]
+fn a_coordinator_that_accepts_a_connection_and_stays_silent_is_given_up() {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = silent.local_addr().unwrap().to_string();
+    run(&mut vpctl(&address, "plan"), 1, &[&address]);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mutation_without_a_response_is_repeated_with_the_same_id_and_reported_as_unknown() {
     let (address, calls) = serve(leader(Health::Healthy));

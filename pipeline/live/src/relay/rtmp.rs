@@ -103,3 +103,26 @@ async fn relay_rtmp(
         () = outbound => status.close(Closed::ByServer),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_server_that_stops_reading_ends_the_connection() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let mut encoder = TcpStream::connect(address).await.unwrap();
+        let (publisher, _) = listener.accept().await.unwrap();
+        let silent_server = TcpStream::connect(address).await.unwrap();
+        tokio::spawn(async move { while encoder.write_all(&[0; 4096]).await.is_ok() {} });
+
+        let (Connection { status, copy: reader, .. }, copy) =
+            Connection::new(Protocol::Rtmp, address);
+        drop(reader);
+        let relay = Relay::default();
+        let relaying = relay_rtmp(&relay, publisher, silent_server, copy, &status);
+        timeout(8 * IDLE_TIMEOUT, relaying).await.unwrap();
+        assert_eq!(status.closed.get().unwrap().0, Closed::ByServer);
+    }
+}
