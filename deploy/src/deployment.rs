@@ -103,7 +103,7 @@ impl Deployment {
         // Rebalancing would terminate busy workers, and a template cannot turn it off.
         self.groups.suspend(&self.names.workers_group(), "AZRebalance").await?;
         self.publish_live_ingest(settings).await?;
-        self.publish(BATCH_ACCESS, &settings.batch_access).await?;
+        self.cluster_store().write(BATCH_ACCESS, &settings.batch_access).await?;
         if !was_running {
             // The leader would do this too, but only after the coordinators have booted.
             for Capacity { group, desired, max } in settings.initial_capacities(&self.names) {
@@ -146,18 +146,6 @@ impl Deployment {
             format!("rtmp://{host}:{RTMP_PORT}")
         };
         let srt = format!("srt://{host}:{SRT_PORT}");
-        self.publish(LIVE_INGEST, &LiveIngest { rtmp, srt }).await
-    }
-
-    /// Writes a record to the cluster bucket.
-    pub(crate) async fn publish(
-        &self,
-        key: &str,
-        record: &impl serde::Serialize,
-    ) -> Result<(), DeployError> {
-        let json =
-            serde_json::to_vec(record).map_err(|error| DeployError::unusable(key, &error))?;
-        self.store.put(&self.names.buckets().cluster, key, json.into(), "application/json").await?;
-        Ok(())
+        Ok(self.cluster_store().write(LIVE_INGEST, &LiveIngest { rtmp, srt }).await?)
     }
 }

@@ -114,7 +114,7 @@ impl Deployment {
     /// # Errors
     /// The cluster's bucket cannot be written.
     pub async fn record_apply_version(&self, apply_version: u32) -> Result<(), DeployError> {
-        self.publish(APPLY_VERSION, &apply_version).await
+        Ok(self.cluster_store().write(APPLY_VERSION, &apply_version).await?)
     }
 
     /// Returns the id of the release's machine image, or `None` if it is not uploaded yet.

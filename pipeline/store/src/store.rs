@@ -38,7 +38,7 @@ impl ClusterStore {
         self.objects.read(&self.bucket, key).await
     }
 
-    pub(crate) async fn write(&self, key: &str, record: &impl Serialize) -> Result<(), StoreError> {
+    pub async fn write(&self, key: &str, record: &impl Serialize) -> Result<(), StoreError> {
         let body = self.encode(key, record)?.into();
         self.objects.put(&self.bucket, key, body, "application/json").await.map(drop)
     }
