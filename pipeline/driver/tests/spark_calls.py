@@ -2,16 +2,19 @@
 Spark's Python, beside a master and a worker, and limits its time.
 """
 
+import contextlib
 import sys
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import Any
 from unittest.mock import Mock
 
+from py4j.protocol import Py4JError
 from pyspark import SparkConf
 
-from vpdriver import masters
+from vpdriver import jvm_calls, masters
 from vpdriver.executors import Executors, collect_on, read_newest_job
 from vpdriver.fleet import Load
 from vpdriver.serialization import create_context
@@ -46,7 +49,16 @@ wait_until(lambda: executors.loads == {worker: Load(cores=2, tasks=0)})
 assert read_newest_job(context, "group") is None
 assert collect_on(context.parallelize([-1], 1).map(abs), [worker]) == [1]
 
+# A task outlasts the deadline that ends any other call.
+jvm: Any = context._jvm
+sleep_in_jvm = jvm.Thread.sleep
+jvm_calls.limit(timeout_s=4)
 attempt = ThreadPoolExecutor().submit(executors.run_canary, "group", worker)
+with contextlib.suppress(Py4JError):
+    sleep_in_jvm(60_000)
+    raise AssertionError("the call has no deadline")
+jvm_calls.limit()
+
 wait_until(lambda: executors.loads == {worker: Load(cores=2, tasks=1)})
 wait_until(lambda: list_runs() == [(worker, "RUNNING")])
 

@@ -6,7 +6,7 @@ from typing import Any, TypedDict
 
 from pyspark import RDD, SparkContext
 
-from . import keys, spark_task, transcoder
+from . import jvm_calls, keys, spark_task, transcoder
 from .errors import Interrupted
 from .fleet import Load
 from .objects import Store
@@ -77,8 +77,9 @@ class Executors:
 
     def _send(self, group: str, address: str, request: str) -> Outcome | None:
         try:
-            # PySpark serialises results in lists.
-            [response] = json.loads(self.run_job(self.rdd, group, address, request))
+            with jvm_calls.without_deadline():
+                # PySpark serialises results in lists.
+                [response] = json.loads(self.run_job(self.rdd, group, address, request))
         except Exception as error:  # It was cancelled, or Spark's own retries are used up.
             job = read_newest_job(self.context, group)
             has_only_queued = address not in self.loads and job is not None and not job["tasks"]

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from pyspark import SparkConf, SparkContext
 
+from . import jvm_calls
 from .masters import APP_NAME
 from .settings import Settings
 
@@ -20,6 +21,7 @@ def launch_jvm(settings: Settings) -> SparkConf:
     options = _build_spark_options(settings) | _build_s3a_options(settings)
     configuration = SparkConf().setAll(list(options.items()))
     SparkContext._ensure_initialized(conf=configuration)
+    jvm_calls.limit()
     return configuration
 
 
