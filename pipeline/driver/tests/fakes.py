@@ -12,6 +12,7 @@ from vpdriver.records import (
     ITEMS_PER_PAGE,
     Batch,
     Finished,
+    JobWarning,
     Outcome,
     Output,
     Plan,
@@ -27,7 +28,8 @@ JOB = "0123456789abcdef0123"
 OTHER_JOB = "e" * 20
 BATCH = "0123abcd"
 OUTPUT = Output(name="360p.mp4", key="k", bytes=1, sha256="0", content_type="video/mp4")
-FINISHED = Finished(outputs=[OUTPUT], reason="The file is cut off.")
+CUT_OFF = JobWarning(code="truncated", message="The file is cut off.")
+FINISHED = Finished(outputs=[OUTPUT], warnings=[CUT_OFF])
 
 
 def make_record(

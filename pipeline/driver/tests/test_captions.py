@@ -2,10 +2,10 @@
 
 import pytest
 
-from fakes import FINISHED, JOB, OUTPUT, build_success, make_task
+from fakes import CUT_OFF, FINISHED, JOB, OUTPUT, build_success, make_task
 from simulation import KEEPS_RUNNING, Simulation
 from vpdriver import keys
-from vpdriver.records import TaskState
+from vpdriver.records import Finished, TaskState
 from vpdriver.transcoder import build_failure
 
 VIDEO = FINISHED["outputs"]
@@ -23,7 +23,7 @@ def sim() -> Simulation:
             stages=[[make_task("speech-0"), make_task("speech-1")], [make_task("join")]]
         ),
         "speech-1": KEEPS_RUNNING,
-        "join": build_success(finished={"outputs": CAPTIONS}),
+        "join": build_success(finished=Finished(outputs=CAPTIONS, warnings=[])),
     }
     sim.run_until(lambda: sim.read_result().get("progress") == 0.5)
     return sim
@@ -32,12 +32,12 @@ def sim() -> Simulation:
 def test_the_video_is_published_before_the_captions(sim: Simulation) -> None:
     assert sim.read_result()["outputs"] == VIDEO
     assert "playable_s" not in sim.read_result()
-    assert sim.read_result()["reason"] == FINISHED["reason"]
+    assert sim.read_result()["reason"] == CUT_OFF["message"]
 
     del sim.outcomes["speech-1"]
     result = sim.run_to_end()
     assert result["outputs"] == VIDEO + CAPTIONS
-    assert result["reason"] == FINISHED["reason"]
+    assert result["reason"] == CUT_OFF["message"]
 
 
 @pytest.mark.parametrize("state", ["failed", "crashed", "exhausted", "broken", "cancelled"])
@@ -46,8 +46,9 @@ def test_no_end_of_the_captions_costs_the_video(sim: Simulation, state: TaskStat
     result = sim.run_to_end()
     assert result["state"] == "done"
     assert result["outputs"] == VIDEO
-    assert result["reason"].startswith(FINISHED["reason"])
+    assert result["reason"].startswith(CUT_OFF["message"])
     assert "captions" in result["reason"]
+    assert [warning["code"] for warning in result["warnings"]] == ["truncated", "no_captions"]
 
 
 @pytest.mark.parametrize("is_cancelled", [False, True])
@@ -62,7 +63,7 @@ def test_a_new_driver_keeps_the_video(sim: Simulation, is_cancelled: bool) -> No
     while sim.read_result()["state"] == "processing":
         sim.step(1)
         assert sim.read_result()["outputs"][0] == VIDEO[0]
-    assert sim.read_result()["reason"].startswith(FINISHED["reason"])
+    assert sim.read_result()["reason"].startswith(CUT_OFF["message"])
     assert sim.read_result()["outputs"] == VIDEO + ([] if is_cancelled else CAPTIONS)
 
 
@@ -84,7 +85,8 @@ def test_a_job_with_only_captions_fails_with_them() -> None:
     sim = Simulation()
     sim.add_upload()
     stages = [[make_task("split")]]
-    sim.outcomes["assemble"] = build_success(finished={"outputs": []}, stages=stages)
+    no_outputs = Finished(outputs=[], warnings=[])
+    sim.outcomes["assemble"] = build_success(finished=no_outputs, stages=stages)
     sim.outcomes["split"] = build_failure("failed", "Captions are off.")
     assert sim.run_to_end()["state"] == "failed"
     assert sim.read_result()["reason"] == "Captions are off."

@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from fakes import FINISHED, JOB, build_success, make_task
+from fakes import CUT_OFF, FINISHED, JOB, build_success, make_task
 from simulation import KEEPS_RUNNING, Simulation
 from vpdriver import keys
 from vpdriver.progress import Demand
-from vpdriver.records import TaskState
+from vpdriver.records import Finished, TaskState
 from vpdriver.transcoder import build_failure
 
 RETRY_CASES = json.loads((Path(__file__).parents[3] / "tests/cases/retries.json").read_text())
@@ -30,7 +30,7 @@ def test_a_job_goes_through_its_stages_to_the_result() -> None:
 
     del sim.outcomes["part-1"]
     ours = {"job": JOB, "state": "done", "generation": 5, "video": None, "audio": None}
-    assert sim.run_to_end() == FINISHED | ours | {"cpu_s": 7}
+    assert sim.run_to_end() == FINISHED | ours | {"cpu_s": 7, "reason": CUT_OFF["message"]}
     assert sim.log_messages == ["job opened", *["task done"] * 7, "job ended"]
 
     sim.run_for(20)
@@ -185,7 +185,7 @@ def test_a_job_that_delivers_while_it_is_cancelled_is_done() -> None:
     sim.store.objects[keys.cancel(JOB)] = b"{}"
     sim.run_for(10)
 
-    sim.outcomes["unchunked"] = build_success(finished={"outputs": []})
+    sim.outcomes["unchunked"] = build_success(finished=Finished(outputs=[], warnings=[]))
     assert sim.run_to_end()["state"] == "done"
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from .records import Finished, JobResult, State
+from .records import Finished, JobResult, JobWarning, State
 
 
 @dataclass(frozen=True)
@@ -12,6 +12,10 @@ class Ending:
     state: State
     reason: str | None = None
     finished: Finished | None = None
+
+    @staticmethod
+    def from_finished(finished: Finished) -> Ending:
+        return Ending("done", summarize_warnings(finished), finished)
 
     def merge(self, early_result: Finished | None) -> Ending:
         """Combines this ending with the outputs that were published before the captions.
@@ -24,25 +28,27 @@ class Ending:
         if not early_result["outputs"] and self.state != "done":
             return self
 
-        if self.state == "done":
-            captions_warning = self.reason
-        elif self.state == "cancelled":
-            captions_warning = "The captions were cancelled."
-        else:
-            captions_warning = f"There are no captions. {self.reason}"
-        warnings = [text for text in (early_result.get("reason"), captions_warning) if text]
+        warnings = early_result["warnings"] + self._list_caption_warnings()
 
         captions = self.finished["outputs"] if self.finished else []
         outputs = early_result["outputs"] + captions
-        return Ending("done", " ".join(warnings) or None, {**early_result, "outputs": outputs})
+        return Ending.from_finished({**early_result, "outputs": outputs, "warnings": warnings})
+
+    def _list_caption_warnings(self) -> list[JobWarning]:
+        if self.finished:
+            return self.finished["warnings"]
+        if self.state == "cancelled":
+            return [JobWarning(code="no_captions", message="The captions were cancelled.")]
+        return [JobWarning(code="no_captions", message=f"There are no captions. {self.reason}")]
 
     def to_result(self, job_id: str, generation: int) -> JobResult:
-        finished = self.finished or Finished(outputs=[])
+        finished = self.finished or Finished(outputs=[], warnings=[])
         return JobResult(
             job=job_id,
             state=self.state,
             generation=generation,
             reason=self.reason,
+            warnings=finished["warnings"],
             outputs=finished["outputs"],
             video=finished.get("video"),
             audio=finished.get("audio"),
@@ -50,6 +56,11 @@ class Ending:
 
 
 CANCELLED = Ending("cancelled", "The job was cancelled.")
+
+
+def summarize_warnings(finished: Finished) -> str | None:
+    """Returns the `reason` of a job that has outputs."""
+    return " ".join(warning["message"] for warning in finished["warnings"]) or None
 
 
 def find_early_result(claim: JobResult | None) -> Finished | None:
@@ -60,5 +71,5 @@ def find_early_result(claim: JobResult | None) -> Finished | None:
         outputs=claim["outputs"],
         video=claim.get("video"),
         audio=claim.get("audio"),
-        reason=claim.get("reason"),
+        warnings=claim.get("warnings", []),
     )

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import Enum, auto
 
-from .ending import CANCELLED, Ending
+from .ending import CANCELLED, Ending, summarize_warnings
 from .health import WorkerHealth
 from .records import Finished, JobResult, Outcome, Plan, Task, TaskState
 from .retries import Failure
@@ -155,7 +155,7 @@ class Job:
         if outcome["state"] == "cancelled":
             self.ending = CANCELLED
         elif finished and not outcome["stages"]:
-            self.ending = Ending("done", finished.get("reason"), finished)
+            self.ending = Ending.from_finished(finished)
         else:
             self._complete_task(task_name, outcome, now)
 
@@ -305,6 +305,7 @@ class Job:
         if self.early_result:
             # Beside outputs, the reason is a warning about them, so no stall may replace it.
             claim = build_claim(self.id, generation, stall=None)
+            claim["reason"] = summarize_warnings(self.early_result)
             return {**claim, **self.early_result, "progress": self.progress or 0.0}
 
         claim = build_claim(self.id, generation, stall)

@@ -131,9 +131,8 @@ class Fallback(TypedDict):
 class Finished(TypedDict):
     audio: NotRequired[AudioSummary | None]
     outputs: list[Output]
-    # A warning for the user.
-    reason: NotRequired[str | None]
     video: NotRequired[VideoSummary | None]
+    warnings: list[JobWarning]
 
 
 # Why an item has no result. It outlives the records of the job.
@@ -177,6 +176,14 @@ class JobResult(TypedDict):
     reason_code: NotRequired[ReasonCode | None]
     state: State
     video: NotRequired[VideoSummary | None]
+
+
+# Something that the outputs of a job lack, or that vp had to guess.
+@final
+class JobWarning(TypedDict):
+    code: WarningCode
+    # Complete sentences for the user.
+    message: str
 
 
 # The version that an object had when its batch was started.

@@ -4,6 +4,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use vp_media::model::warning::Warning;
 
 use crate::ids::JobId;
 use crate::input::{Broadcast, JobInput, Reference, Upload};
@@ -203,8 +204,11 @@ pub struct JobResult {
     /// The generation of the driver that wrote the record, or 0 if `ingest` wrote it.
     pub generation: u64,
     /// A sentence for the user: why the job failed, was cancelled or makes no progress. For a job
-    /// that is done, it is a warning.
+    /// that is done, it joins the messages of the `warnings`.
     pub reason: Option<String>,
+    /// What the outputs lack, and what vp had to guess.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Warning>,
     /// The code is set while `reason` says why the job makes no progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason_code: Option<ReasonCode>,
@@ -240,6 +244,7 @@ impl JobResult {
             state,
             generation: 0,
             reason: Some(reason),
+            warnings: Vec::new(),
             reason_code: None,
             progress: None,
             chunks: None,
@@ -326,6 +331,7 @@ mod tests {
             state: State::Done,
             generation: 7,
             reason: None,
+            warnings: Vec::new(),
             reason_code: None,
             progress: None,
             chunks: None,

@@ -9,6 +9,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use vp_media::model::task::{UNCHUNKED_TASK, Work};
+use vp_media::model::warning::Warning;
 use vp_media::plan::cost::TASK_OVERHEAD_S;
 
 use crate::live::Durations;
@@ -160,20 +161,28 @@ pub struct Outcome {
 /// The fields of the `JobResult` of a job that is done.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Finished {
-    /// A warning for the user.
-    pub reason: Option<String>,
+    pub warnings: Vec<Warning>,
     pub outputs: Vec<Output>,
     pub video: Option<VideoSummary>,
     pub audio: Option<AudioSummary>,
 }
 
 impl Finished {
-    /// Adds the outputs and the warning of a later stage.
+    pub fn add_warning(&mut self, warning: Warning) {
+        self.warnings.push(warning);
+    }
+
+    /// Joins the messages of all warnings, as the driver does for the job's `reason`.
+    pub fn reason(&self) -> Option<String> {
+        let messages: Vec<_> = self.warnings.iter().map(|warning| &*warning.message).collect();
+        (!messages.is_empty()).then(|| messages.join(" "))
+    }
+
+    /// Adds the outputs and the warnings of a later stage.
     #[must_use]
     pub fn merge(self, later: Self) -> Self {
-        let warnings = self.reason.into_iter().chain(later.reason);
         Self {
-            reason: warnings.reduce(|first, second| format!("{first} {second}")),
+            warnings: [self.warnings, later.warnings].concat(),
             outputs: [self.outputs, later.outputs].concat(),
             video: self.video.or(later.video),
             audio: self.audio.or(later.audio),

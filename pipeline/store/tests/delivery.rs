@@ -349,7 +349,7 @@ async fn the_video_waits_for_its_captions() {
 
     library.store_transcript(&plan, &[]).await;
     let (_, outcome) = run_job(&library.transcoder, &plan).await;
-    assert!(outcome.finished.unwrap().reason.unwrap().contains("No speech"));
+    assert!(outcome.finished.unwrap().reason().unwrap().contains("No speech"));
     assert!(library.list_delivered().await.contains_key("video.mp4"));
 }
 

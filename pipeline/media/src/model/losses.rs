@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::model::warning::{Warning, WarningCode};
+
 /// A way in which input gets lost. The name of each variant contains its unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -114,9 +116,10 @@ impl Losses {
         }
     }
 
-    /// Returns sentences for the `reason` of the job, or none if nothing was lost.
-    pub fn explain(&self) -> Vec<String> {
+    /// Returns the warnings for the job, or none if nothing was lost.
+    pub fn explain(&self) -> Vec<Warning> {
         let sentences = self.amounts.iter().map(|(loss, amount)| loss.explain(*amount));
-        sentences.chain(self.disconnection.clone()).collect()
+        let messages = sentences.chain(self.disconnection.clone());
+        messages.map(|message| Warning::new(WarningCode::LiveInputLost, message)).collect()
     }
 }

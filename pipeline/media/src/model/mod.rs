@@ -21,3 +21,4 @@ pub mod stills;
 pub mod task;
 pub mod time;
 pub mod trim;
+pub mod warning;

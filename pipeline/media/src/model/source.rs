@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::language::find_language;
 use crate::model::time::{ROUNDING_S, TimeBase, to_f64};
+use crate::model::warning::{Warning, WarningCode};
 
 /// With this timescale, a frame lasts a whole number of ticks at nearly all frame rates.
 const DEFAULT_TIMESCALE: i64 = 90_000;
@@ -41,8 +42,8 @@ pub struct Source {
     pub has_other_subtitles: bool,
     /// The file has an audio track for which ffmpeg has no decoder.
     pub has_other_audio_tracks: bool,
-    /// Messages that tell the uploader about damage in the file.
-    pub warnings: Vec<String>,
+    /// The warnings that apply whatever the recipe is.
+    pub warnings: Vec<Warning>,
     /// If this is set, the other times describe only the part that is kept.
     pub trim: Option<Trim>,
 }
@@ -83,8 +84,8 @@ impl Source {
         }
         self.audio_tracks.truncate(1);
         self.subtitles.clear();
-        let warning = "Subtitles and further audio tracks are left out: one of them is damaged.";
-        self.warnings.push(warning.to_owned());
+        let message = "Subtitles and further audio tracks are left out: one of them is damaged.";
+        self.warnings.push(Warning::new(WarningCode::DamagedTrack, message));
         true
     }
 }

@@ -17,6 +17,7 @@ use crate::model::renditions::{Package, Renditions, VideoRendition};
 use crate::model::source::Source;
 use crate::model::stills::{Purpose, Stills};
 use crate::model::task::{Extent, RenditionId};
+use crate::model::warning::{Warning, WarningCode};
 use crate::package::file::File;
 use crate::package::hls::vod;
 use crate::package::progressive::ProgressiveMp4;
@@ -32,8 +33,7 @@ pub struct Assembly {
     pub speech: Option<Speech>,
     /// The number of video frames, which is 0 if the outputs only have audio.
     pub frames: u64,
-    /// Sentences for the user about what the outputs lack.
-    pub warnings: Vec<String>,
+    pub warnings: Vec<Warning>,
 }
 
 /// Stills that ffmpeg must tile into JPEG sheets.
@@ -81,7 +81,7 @@ pub fn assemble(
     Ok(Assembly { warnings: list_warnings(source, renditions, reports), ..assembly })
 }
 
-fn list_warnings(source: &Source, renditions: &Renditions, reports: &[Report]) -> Vec<String> {
+fn list_warnings(source: &Source, renditions: &Renditions, reports: &[Report]) -> Vec<Warning> {
     let mut losses = Losses::default();
     for report in reports {
         losses.merge(&report.losses);
@@ -89,18 +89,24 @@ fn list_warnings(source: &Source, renditions: &Renditions, reports: &[Report]) -
 
     let mut warnings = source.warnings.clone();
     if source.has_other_subtitles && renditions.has_subtitles() {
-        warnings.push("Subtitles that are not plain text are left out.".into());
+        let message = "Subtitles that are not plain text are left out.";
+        warnings.push(Warning::new(WarningCode::SubtitlesLeftOut, message));
     }
     if source.has_other_audio_tracks {
-        warnings.push("An audio track that cannot be decoded is left out.".into());
+        let message = "An audio track that cannot be decoded is left out.";
+        warnings.push(Warning::new(WarningCode::AudioLeftOut, message));
     }
     warnings.extend(losses.explain());
     if source.audio_tracks.iter().any(|track| track.has_overlapping_packets) {
-        warnings.push("An audio track has damaged timestamps, so most of it is left out.".into());
+        let message = "An audio track has damaged timestamps, so most of it is left out.";
+        warnings.push(Warning::new(WarningCode::DamagedTimestamps, message));
     }
-    warnings.extend(check_loudness(renditions, reports));
+    for message in check_loudness(renditions, reports) {
+        warnings.push(Warning::new(WarningCode::LoudnessMissed, message));
+    }
     if renditions.lacks_captions {
-        warnings.push("The video has no audio, so there are no captions.".into());
+        let message = "The video has no audio, so there are no captions.";
+        warnings.push(Warning::new(WarningCode::NoCaptions, message));
     }
     warnings
 }

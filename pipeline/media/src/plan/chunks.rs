@@ -7,6 +7,7 @@ use crate::model::function::{EntryPoint, Window};
 use crate::model::renditions::Renditions;
 use crate::model::source::{AudioTrack, Source, Stream, VideoTrack};
 use crate::model::task::{AudioChunk, Input, InputStream, LOUDNESS_PASSES, VideoChunk, Work};
+use crate::model::warning::WarningCode;
 use crate::plan::boundaries::{Opening, choose_video_starts, group_audio_segments};
 use crate::plan::cost::{Cost, LOUDNESS_PASS_SHARE};
 use crate::plan::neighbours::Sampling;
@@ -79,7 +80,8 @@ fn check_chunkable(source: &Source, renditions: &Renditions) -> Result<(), &'sta
     if source.duration_s <= SHORT_SOURCE_S && source.trim.is_none() {
         return Err("it is short");
     }
-    if !source.warnings.is_empty() || source.audio_tracks.iter().any(AudioTrack::is_amr) {
+    let is_truncated = source.warnings.iter().any(|warning| warning.code == WarningCode::Truncated);
+    if is_truncated || source.audio_tracks.iter().any(AudioTrack::is_amr) {
         return Err("it is truncated, or has AMR audio");
     }
     let latest_end_s = source.duration_s + MAX_AUDIO_OVERHANG_S;

@@ -3,6 +3,7 @@
 use super::ffprobe::{Header, Packets, StreamHeader};
 use super::timeline::FileTimeline;
 use crate::model::time::format_duration;
+use crate::model::warning::{Warning, WarningCode};
 
 /// These formats store their duration. For the others, ffprobe only estimates it.
 const FORMATS_WITH_DURATION: &[&str] = &["mov", "matroska", "avi", "flv", "mxf", "flac"];
@@ -22,7 +23,7 @@ pub fn describe_truncation(
     packets: &Packets,
     log: &str,
     is_shortened: bool,
-) -> Option<String> {
+) -> Option<Warning> {
     let timeline = FileTimeline::new(header, packets);
     let readable = format_duration(timeline.duration_s());
     let ends_abruptly =
@@ -40,7 +41,8 @@ pub fn describe_truncation(
         _ if ends_abruptly => format!("its data ends unexpectedly after {readable}"),
         _ => return None,
     };
-    Some(format!("The file is cut off: {details}. The result has only that part."))
+    let message = format!("The file is cut off: {details}. The result has only that part.");
+    Some(Warning::new(WarningCode::Truncated, message))
 }
 
 /// Returns the longest duration that a stream declares, or else that of the container.
@@ -111,7 +113,7 @@ mod tests {
         };
 
         assert_eq!(describe("matroska,webm", "30"), None);
-        let warning = describe("matroska,webm", "300").unwrap();
+        let warning = describe("matroska,webm", "300").unwrap().message;
         assert!(warning.contains("should last 5 min 0 s, but only 20 s"), "{warning}");
         assert_eq!(describe("mp3", "300"), None, "ffprobe only estimates this duration");
     }

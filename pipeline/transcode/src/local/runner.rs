@@ -18,6 +18,7 @@ use futures::{StreamExt, stream};
 use vp_jobs::records::Submitted;
 use vp_jobs::tasks::{Finished, Outcome, Progress, RETRY_LIMITS, Request, Task, TaskState, Tasks};
 use vp_jobs::{Plan, Recipe, hash, keys};
+use vp_media::model::warning::{Warning, WarningCode};
 
 use super::directory_store::DirectoryStore;
 use crate::archives::{PackedFunction, SpeechArchives};
@@ -187,8 +188,9 @@ impl Runner {
                 Ok(outcomes) => outcomes,
                 Err(failure) if finished.outputs.is_empty() => return Err(failure),
                 Err(failure) => {
-                    let reason = Some(format!("There are no captions. {}", failure.reason));
-                    return Ok(finished.merge(Finished { reason, ..Finished::default() }));
+                    let message = format!("There are no captions. {}", failure.reason);
+                    finished.add_warning(Warning::new(WarningCode::NoCaptions, message));
+                    return Ok(finished);
                 }
             };
             for outcome in outcomes {

@@ -17,6 +17,7 @@ use vp_media::container::ReadAt;
 use vp_media::encode::command::extract_pcm;
 use vp_media::encode::files::{INPUT, PCM};
 use vp_media::model::task::CaptionStep;
+use vp_media::model::warning::{Warning, WarningCode};
 use vp_media::package::captions::{self, Word, bytes_to_seconds};
 use vp_media::package::file::File;
 
@@ -155,8 +156,9 @@ async fn join_transcripts(
 }
 
 fn finish_without_speech() -> Outcome {
-    let reason = Some("No speech was found, so there are no captions.".to_owned());
-    Outcome { finished: Some(Finished { reason, ..Finished::default() }), ..Outcome::default() }
+    let message = "No speech was found, so there are no captions.";
+    let warnings = vec![Warning::new(WarningCode::NoCaptions, message)];
+    Outcome { finished: Some(Finished { warnings, ..Finished::default() }), ..Outcome::default() }
 }
 
 fn name_chunk_file(number: usize) -> String {

@@ -183,9 +183,8 @@ async fn write_outputs(
 
     let frames = assembly.frames;
     let duration_s = (source.video_duration_s() * 1e6).round() / 1e6;
-    let warning = assembly.warnings.join(" ");
     let finished = Finished {
-        reason: (!warning.is_empty()).then_some(warning),
+        warnings: assembly.warnings,
         outputs,
         video: (frames > 0).then_some(VideoSummary { frames, duration_s }),
         audio: (!renditions.audios.is_empty()).then_some(AudioSummary { duration_s }),

@@ -67,7 +67,7 @@ async fn slow_audio_that_is_lost_to_overlapping_timestamps_is_reported() {
     let result = fixture.transcode_unchunked(&clip, VIDEO).await;
 
     assert!(parse_number(&probe(&result.video(), "streams", "")[1]["duration"]) < 0.1);
-    assert!(result.finished.reason.unwrap().contains("damaged timestamps"));
+    assert!(result.finished.reason().unwrap().contains("damaged timestamps"));
 }
 
 /// Old phones put many AMR frames into one packet.

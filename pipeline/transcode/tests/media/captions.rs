@@ -91,12 +91,12 @@ async fn slow_speech_becomes_captions_after_the_video_but_silence_and_music_do_n
     let fixture = Fixture::new();
     let silence = fixture.make("silence.mp4", "SHORT_VIDEO TONE -af volume=0 X264");
     let (result, _) = transcribe(&fixture, &silence, CAPTIONS).await;
-    let reason = result.finished.reason.unwrap();
+    let reason = result.finished.reason().unwrap();
     assert!(reason.contains("`vpctl captions on`"), "{reason}");
 
     let mute = fixture.make("mute.mp4", "SHORT_VIDEO X264");
     let result = fixture.transcode_unchunked(&mute, &format!("{VIDEO}, {CAPTIONS}")).await;
-    assert!(result.finished.reason.unwrap().contains("no audio, so there are no captions"));
+    assert!(result.finished.reason().unwrap().contains("no audio, so there are no captions"));
 
     enable_captions(&fixture).await;
     let (result, chunk_count) = transcribe(&fixture, &make_talk(&fixture), CAPTIONS).await;
@@ -110,12 +110,12 @@ async fn slow_speech_becomes_captions_after_the_video_but_silence_and_music_do_n
     for (clip, output) in [(&silence, CAPTIONS), (&music, CAPTIONS), (&music, in_english)] {
         let (result, _) = transcribe(&fixture, clip, output).await;
         assert!(result.finished.outputs.is_empty(), "{}", result.text("captions.vtt"));
-        assert!(result.finished.reason.unwrap().starts_with("No speech was found"));
+        assert!(result.finished.reason().unwrap().starts_with("No speech was found"));
     }
 
     let unknown_language = "{name: captions.vtt, kind: captions, language: xx}";
     let (result, _) = transcribe(&fixture, &silence, unknown_language).await;
-    assert!(result.finished.reason.unwrap().contains("does not know the language xx"));
+    assert!(result.finished.reason().unwrap().contains("does not know the language xx"));
 }
 
 #[test]

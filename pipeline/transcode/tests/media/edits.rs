@@ -360,7 +360,7 @@ async fn slow_a_track_that_is_hard_to_measure_gets_its_loudness_or_a_warning() {
         assert_near(lufs, -16.0, 0.5, &format!("track {track}"));
     }
     let warning = "The loudness of an audio track was not set: it is too quiet to measure.";
-    assert_eq!(result.finished.reason.unwrap(), warning);
+    assert_eq!(result.finished.reason().unwrap(), warning);
 }
 
 #[tokio::test]
@@ -398,11 +398,11 @@ async fn slow_each_audio_track_gets_its_loudness_by_one_gain() {
         fixture.transcode_chunked(&talk, VIDEO).await,
     ] {
         assert_near(measure_loudness_lufs(&result.video(), 0), -14.0, 1.0, "loudness of speech");
-        assert_eq!(result.finished.reason, None);
+        assert_eq!(result.finished.reason(), None);
         assert!(find_peak(&decode_samples(&result.video(), 0, 48000)) < 32_700.0);
     }
 
     let clicks = fixture.make("clicks.wav", "-f lavfi -i aevalsrc=lt(mod(t\\,0.3)\\,0.0005)/9:d=4");
-    let warning = fixture.transcode_unchunked(&clicks, VIDEO).await.finished.reason.unwrap();
+    let warning = fixture.transcode_unchunked(&clicks, VIDEO).await.finished.reason().unwrap();
     assert!(warning.starts_with("The audio is quieter than the setting"), "{warning}");
 }

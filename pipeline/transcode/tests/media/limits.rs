@@ -117,7 +117,11 @@ async fn slow_the_readable_part_of_a_truncated_file_is_transcoded_with_a_warning
         ("song.flac", "-vn", declared),
     ] {
         let clip = fixture.make(name, &format!("-i source.mp4 {arguments}"));
-        assert_eq!(fixture.transcode_unchunked(&clip, VIDEO).await.finished.reason, None, "{name}");
+        assert_eq!(
+            fixture.transcode_unchunked(&clip, VIDEO).await.finished.reason(),
+            None,
+            "{name}"
+        );
 
         let bytes = fs::read(&clip).unwrap();
         let last_fragment = bytes.windows(4).rposition(|window| window == b"moof");
@@ -129,7 +133,7 @@ async fn slow_the_readable_part_of_a_truncated_file_is_transcoded_with_a_warning
 
             let result =
                 fixture.finish(&job.plan, slice::from_ref(&job.tasks.unchunked)).await.unwrap();
-            let warning = result.finished.reason.as_deref().unwrap_or_default();
+            let warning = result.finished.reason().unwrap_or_default();
             assert!(warning.contains(message), "{name}: {warning:?}");
             if name != "song.flac" {
                 assert!((40..100).contains(&decode_frames(&result.video()).len()), "{name}");

@@ -101,7 +101,7 @@ async fn check_complete(protocol: Protocol, select: &str, codecs: &str) -> Outpu
     assert!(segments.iter().all(|segment| segment.notes.is_empty()), "{segments:?}");
 
     let result = transcode(&fixture, &plan, &segments).await;
-    assert_eq!(result.finished.reason, None);
+    assert_eq!(result.finished.reason(), None);
     assert!(result.text("hls.m3u8").contains("RESOLUTION=320x180"));
 
     // Each sample of a sine follows from the two before it, unless a chunk boundary clicks.
@@ -156,7 +156,7 @@ async fn slow_frames_that_cannot_be_decoded_are_counted() {
     let damaged = "-i good.mp4 -c copy -bsf:v noise=amount=gte(n\\,22)";
 
     let (plan, segments) = ingest(&fixture, &[record(&fixture, Protocol::Rtmp, damaged)]).await;
-    let reason = transcode(&fixture, &plan, &segments).await.finished.reason.unwrap();
+    let reason = transcode(&fixture, &plan, &segments).await.finished.reason().unwrap();
     assert!(reason.starts_with("3 frames could not be decoded."), "{reason}");
 }
 
@@ -227,7 +227,7 @@ async fn slow_dropped_renditions_are_encoded_at_the_end_and_a_lost_segment_is_bl
 
     // No task needs to be listed, because `assemble` asks for the segments that are missing.
     let result = fixture.finish(&plan, &[]).await.unwrap();
-    assert!(result.finished.reason.as_ref().unwrap().contains("left empty"));
+    assert!(result.finished.reason().unwrap().contains("left empty"));
     assert_eq!(result.text("hls.m3u8").matches("RESOLUTION").count(), 2);
 
     let numbers = read_frame_numbers(&result);

@@ -46,8 +46,8 @@ pub fn format_result(
         let size = DecimalBytes(output.bytes).to_string();
         lines.push(format!("{size:>10}  {}", directory.join(&output.name).display()));
     }
-    if let Some(warning) = &finished.reason {
-        lines.push(format!("Warning: {warning}"));
+    for warning in &finished.warnings {
+        lines.push(format!("Warning: {}", warning.message));
     }
     lines.push(format!("Done in {}.", format_duration(elapsed.as_secs_f64().ceil())));
     lines.join("\n")
@@ -68,7 +68,8 @@ fn convert_result_to_json(finished: &Finished, directory: &Path) -> Value {
         "outputs": outputs.collect::<Value>(),
         "video": finished.video,
         "audio": finished.audio,
-        "warning": finished.reason,
+        "warning": finished.reason(),
+        "warnings": finished.warnings,
     })
 }
 

@@ -1,0 +1,42 @@
+//! The warnings of a job that is done. Whatever vp drops or guesses gets one, because nobody watches
+//! all results of a large batch.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The kind of a warning. Code branches on this, and people read the message.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum WarningCode {
+    /// The end of the source is missing.
+    Truncated,
+    /// A damaged track made ffmpeg fail, so only the video and one audio track are kept.
+    DamagedTrack,
+    /// Most of an audio track is left out, because its timestamps overlap.
+    DamagedTimestamps,
+    AudioLeftOut,
+    SubtitlesLeftOut,
+    LoudnessMissed,
+    /// The recipe asks for generated captions, but there are none.
+    NoCaptions,
+    /// The recording of a broadcast lacks something that the publisher has sent.
+    LiveInputLost,
+}
+
+/// Something that the outputs of a job lack, or that vp had to guess.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+// Python has a built-in `Warning`.
+#[schemars(rename = "JobWarning")]
+pub struct Warning {
+    pub code: WarningCode,
+    /// Complete sentences for the user.
+    pub message: String,
+}
+
+impl Warning {
+    pub fn new(code: WarningCode, message: impl Into<String>) -> Self {
+        Self { code, message: message.into() }
+    }
+}
