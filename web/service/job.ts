@@ -77,6 +77,10 @@ export function buildJob(records: Records): Job {
     cancel_requested: records.cancelRequested && !closed,
     reason: [maskInstances(result?.reason ?? ""), ...damage].join(" ").trim() || null,
     reason_code: running?.reason_code ?? null,
+    warnings: (result?.warnings ?? []).map(({ code, message }) => ({
+      code,
+      message: maskInstances(message),
+    })),
     outputs: (result?.outputs ?? []).map((output) => {
       const { name, bytes, sha256, part_bytes = null, content_type, language = null } = output;
       const kind = plannedOutputs.find((planned) => planned.name === name)?.kind ?? null;

@@ -117,6 +117,9 @@ export const Job = z.object({
       "a sentence for the user. processing: why the job makes no progress. " +
         "done, or with outputs: a warning about the result. failed, cancelled: why",
     ),
+  warnings: z
+    .array(z.object({ code: z.string(), message: z.string() }))
+    .describe("what the outputs lack, and what vp had to guess. `reason` joins the messages"),
   outputs: z.array(Output).describe("a job that is processing has them while it makes captions"),
   share: z
     .object({ path: z.string(), expires_unix_ms: unixMs })

@@ -17,6 +17,7 @@ from vpdriver.records import (
     Output,
     Plan,
     PlannedUpload,
+    SourceTrack,
     Task,
     Upload,
 )
@@ -29,7 +30,8 @@ OTHER_JOB = "e" * 20
 BATCH = "0123abcd"
 OUTPUT = Output(name="360p.mp4", key="k", bytes=1, sha256="0", content_type="video/mp4")
 CUT_OFF = JobWarning(code="truncated", message="The file is cut off.")
-FINISHED = Finished(outputs=[OUTPUT], warnings=[CUT_OFF])
+TRACK = SourceTrack(index=0, description="video", usage="kept", explanation="the video")
+FINISHED = Finished(outputs=[OUTPUT], warnings=[CUT_OFF], tracks=[TRACK])
 
 
 def make_record(

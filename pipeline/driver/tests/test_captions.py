@@ -64,6 +64,7 @@ def test_a_new_driver_keeps_the_video(sim: Simulation, is_cancelled: bool) -> No
         sim.step(1)
         assert sim.read_result()["outputs"][0] == VIDEO[0]
     assert sim.read_result()["reason"].startswith(CUT_OFF["message"])
+    assert sim.read_result()["tracks"] == FINISHED["tracks"]
     assert sim.read_result()["outputs"] == VIDEO + ([] if is_cancelled else CAPTIONS)
 
 

@@ -49,6 +49,7 @@ class Ending:
             generation=generation,
             reason=self.reason,
             warnings=finished["warnings"],
+            tracks=finished.get("tracks", []),
             outputs=finished["outputs"],
             video=finished.get("video"),
             audio=finished.get("audio"),
@@ -72,4 +73,5 @@ def find_early_result(claim: JobResult | None) -> Finished | None:
         video=claim.get("video"),
         audio=claim.get("audio"),
         warnings=claim.get("warnings", []),
+        tracks=claim.get("tracks", []),
     )

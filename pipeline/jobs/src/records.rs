@@ -4,6 +4,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use vp_media::model::tracks::SourceTrack;
 use vp_media::model::warning::Warning;
 
 use crate::ids::JobId;
@@ -209,6 +210,9 @@ pub struct JobResult {
     /// What the outputs lack, and what vp had to guess.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
+    /// What has become of each track of an upload. It is set together with the `outputs`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tracks: Vec<SourceTrack>,
     /// The code is set while `reason` says why the job makes no progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason_code: Option<ReasonCode>,
@@ -245,6 +249,7 @@ impl JobResult {
             generation: 0,
             reason: Some(reason),
             warnings: Vec::new(),
+            tracks: Vec::new(),
             reason_code: None,
             progress: None,
             chunks: None,
@@ -332,6 +337,7 @@ mod tests {
             generation: 7,
             reason: None,
             warnings: Vec::new(),
+            tracks: Vec::new(),
             reason_code: None,
             progress: None,
             chunks: None,

@@ -9,6 +9,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use vp_media::model::task::{UNCHUNKED_TASK, Work};
+use vp_media::model::tracks::SourceTrack;
 use vp_media::model::warning::Warning;
 use vp_media::plan::cost::TASK_OVERHEAD_S;
 
@@ -162,6 +163,8 @@ pub struct Outcome {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Finished {
     pub warnings: Vec<Warning>,
+    #[serde(default)]
+    pub tracks: Vec<SourceTrack>,
     pub outputs: Vec<Output>,
     pub video: Option<VideoSummary>,
     pub audio: Option<AudioSummary>,
@@ -183,6 +186,7 @@ impl Finished {
     pub fn merge(self, later: Self) -> Self {
         Self {
             warnings: [self.warnings, later.warnings].concat(),
+            tracks: [self.tracks, later.tracks].concat(),
             outputs: [self.outputs, later.outputs].concat(),
             video: self.video.or(later.video),
             audio: self.audio.or(later.audio),

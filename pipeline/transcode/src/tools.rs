@@ -11,7 +11,7 @@ use rustix::process::{Pid, Signal, setpriority_process};
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::Child;
 use vp_media::BadVideo;
-use vp_media::encode::command::parse_frame_size;
+use vp_media::encode::command::{mentions_closed_captions, parse_frame_size};
 use vp_media::model::limits::Limits;
 use vp_media::model::source::Size;
 use vp_media::model::time::format_duration;
@@ -74,6 +74,7 @@ pub struct Exit {
     /// ffmpeg skips a packet that it cannot decode, and still succeeds.
     pub has_skipped_packets: bool,
     pub largest_frame: Option<Size>,
+    pub has_closed_captions: bool,
 }
 
 impl Exit {
@@ -83,6 +84,7 @@ impl Exit {
         {
             self.largest_frame = Some(size);
         }
+        self.has_closed_captions |= mentions_closed_captions(line);
 
         let Some(message) = parse_error(line) else { return };
         self.exceeds_pixel_limit |= message.contains("exceeds specified max pixel count");

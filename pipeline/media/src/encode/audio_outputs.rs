@@ -1,10 +1,11 @@
 //! The outputs of ffmpeg for audio renditions, loudness measurements and subtitles.
 
 use crate::encode::args::{Args, args};
-use crate::encode::filters::audio;
+use crate::encode::filters::audio::{self, Filters};
 use crate::encode::loudness::{Gain, list_trials};
 use crate::encode::{encoders, files, inputs};
 use crate::model::aac::{self, AAC_FRAME, OVERLAP_AFTER, OVERLAP_BEFORE};
+use crate::model::mix::Mix;
 use crate::model::renditions::Renditions;
 use crate::model::source::{AudioTrack, Source, Stream};
 use crate::model::task::AudioChunk;
@@ -17,25 +18,13 @@ pub(super) struct AudioOutputs<'a> {
     pub chunk: Option<&'a AudioChunk>,
 }
 
-/// An input stream, as `-map` names it, and the filters to apply to it.
-struct FilteredStream {
-    stream: String,
-    filters: Vec<String>,
-}
-
-impl FilteredStream {
-    fn into_args(self) -> Args {
-        args!["-map", self.stream, "-af", self.filters.join(",")]
-    }
-}
-
 impl AudioOutputs<'_> {
     pub fn encode_renditions(&self, gains: &[Gain]) -> Args {
         let mut args = Args::new();
         for (index, rendition) in self.renditions.audios.iter().enumerate() {
             let gain = gains.get(rendition.track_index);
-            if let Some(stream) = self.filter_track(rendition.track_index, gain) {
-                args.extend(stream.into_args());
+            if let Some(filters) = self.filter_track(rendition.track_index, gain) {
+                args.extend(self.map_track(rendition.track_index, filters, index));
                 args.extend(encoders::encode_audio(rendition, index));
             }
         }
@@ -47,10 +36,10 @@ impl AudioOutputs<'_> {
         let mut args = Args::new();
         for (track_index, track) in self.renditions.audio_tracks(self.source) {
             for (trial, gain) in list_trials(previous_gains.get(track_index)).iter().enumerate() {
-                if let Some(mut stream) = self.filter_track(track_index, gain.as_ref()) {
+                if let Some(mut filters) = self.filter_track(track_index, gain.as_ref()) {
                     let file = files::loudness_file(track_index, trial);
-                    stream.filters.push(audio::measure_loudness(track, &file));
-                    args.extend(stream.into_args());
+                    filters.common.push(audio::measure_loudness(track, &file));
+                    args.extend(self.map_track(track_index, filters, trial));
                     args.extend(args!["-f", "null", "-"]);
                 }
             }
@@ -92,23 +81,41 @@ impl AudioOutputs<'_> {
         }
     }
 
-    fn filter_track(&self, track_index: usize, gain: Option<&Gain>) -> Option<FilteredStream> {
+    /// Feeds the next output from a track. The outputs of one track need different `number`s.
+    fn map_track(&self, track_index: usize, filters: Filters, number: usize) -> Args {
         let track = &self.source.audio_tracks[track_index];
-        let Some(chunk) = self.chunk else {
-            return Some(FilteredStream {
-                stream: inputs::locate_unchunked_audio(self.source, track_index),
-                filters: audio::prepare_unchunked(track, self.source.trim, gain),
-            });
+        let Mix::Streams(channels) = &track.mix else {
+            let stream = match self.chunk {
+                Some(_) => self.locate(&track.stream).unwrap_or_default(),
+                None => inputs::locate_unchunked_audio(self.source, track_index),
+            };
+            return args!["-map", stream, "-af", filters.into_chain()];
         };
 
-        let shift = chunk.input.stream(&track.stream)?.shift;
+        let inputs: Vec<_> = channels
+            .iter()
+            .filter_map(|(stream, pan)| Some((self.locate(stream)?, *pan)))
+            .collect();
+        let output = format!("audio{track_index}_{number}");
+        let graph = filters.into_graph(track, &inputs, &output);
+        args!["-filter_complex", graph, "-map", format!("[{output}]")]
+    }
+
+    /// Returns `None` if the chunk's slice lacks the track.
+    fn filter_track(&self, track_index: usize, gain: Option<&Gain>) -> Option<Filters> {
+        let track = &self.source.audio_tracks[track_index];
+        let Some(chunk) = self.chunk else {
+            return Some(audio::prepare_unchunked(track, self.source.trim, gain));
+        };
+
+        let mut shifts = Vec::new();
+        for stream in track.streams() {
+            shifts.push(chunk.input.stream(stream)?.shift);
+        }
         let boundary = aac::start_sample(track, chunk.segments.start);
         let start_sample = (boundary - OVERLAP_BEFORE * AAC_FRAME).max(0);
         let end_sample = self.find_end_sample(track, chunk);
-        Some(FilteredStream {
-            stream: self.locate(&track.stream)?,
-            filters: audio::prepare_chunk(track, shift, start_sample, end_sample, gain),
-        })
+        Some(audio::prepare_chunk(track, &shifts, start_sample, end_sample, gain))
     }
 
     /// Returns the output sample at which encoding stops, or `None` to go on until the input ends.

@@ -254,3 +254,10 @@ pub fn parse_frame_size(line: &str) -> Option<Size> {
     let (width, height) = rest.split(' ').next()?.split_once('x')?;
     Some(Size { width: width.parse().ok()?, height: height.parse().ok()? })
 }
+
+/// Returns whether `showinfo` has logged in this line that a frame carries CEA-608 captions.
+pub fn mentions_closed_captions(line: &str) -> bool {
+    // The first name is that of ffmpeg 5, and the second that of ffmpeg 7.
+    let names = ["A/53 closed captions", "A53 Part 4 Closed Captions"];
+    line.starts_with("[Parsed_showinfo") && names.iter().any(|name| line.contains(name))
+}

@@ -5,7 +5,7 @@ use crate::encode::files::{INPUT, WATERMARK, amr_file};
 use crate::encode::filters::audio_clock::choose_input_scale;
 use crate::model::limits::Limits;
 use crate::model::renditions::Renditions;
-use crate::model::source::Source;
+use crate::model::source::{Alpha, Source};
 use crate::model::task::AudioChunk;
 
 /// Decoders compare `-max_pixels` with the size of their buffers, whose sides are rounded up.
@@ -57,7 +57,7 @@ pub(super) fn open_chunk(source: &Source, limits: &Limits) -> Args {
 pub(super) fn open_audio_chunk(source: &Source, limits: &Limits, chunk: &AudioChunk) -> Args {
     let mut args = Args::new();
     for track in &source.audio_tracks {
-        if let Some(stream) = chunk.input.stream(&track.stream) {
+        for stream in track.streams().into_iter().filter_map(|stream| chunk.input.stream(stream)) {
             let option = format!("-itsscale:{}", stream.specifier);
             args.extend(args![option, choose_input_scale(track)]);
         }
@@ -113,10 +113,19 @@ fn configure_decoding(source: &Source, limits: &Limits) -> Args {
     let mut args = Args::new();
     if let Some(track) = &source.video_track {
         // ffmpeg 7 loses a few frames when it rebuilds its filters for a new resolution, so that is
-        // allowed only for the filters that need it: those that rotate, flip or deinterlace.
-        let needs_reinit = track.has_display_matrix || track.may_be_interlaced;
+        // allowed only for the filters that need it: those that rotate, flip, deinterlace or
+        // composite.
+        let needs_reinit =
+            track.has_display_matrix || track.may_be_interlaced || track.alpha.is_some();
         args.extend(limit_pixels(limits.pixels));
         args.extend(args!["-flags:v", "+bitexact", "-reinit_filter:v", u8::from(needs_reinit)]);
+
+        let decoder_option = format!("-c:{}", track.stream.index);
+        match track.alpha {
+            Some(Alpha::BesideVp8) => args.extend(args![decoder_option, "libvpx"]),
+            Some(Alpha::BesideVp9) => args.extend(args![decoder_option, "libvpx-vp9"]),
+            Some(Alpha::InFrames) | None => {}
+        }
     }
     args.extend(allow_containers(&source.container));
     args

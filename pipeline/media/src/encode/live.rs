@@ -84,7 +84,9 @@ impl LiveCommand<'_> {
 
     fn build_video_graph(&self, branches: &[Branch]) -> Args {
         if self.inputs.has_video {
-            let mut filters = timing::deinterlace(self.track);
+            // The log of `showinfo` tells whether there are closed captions.
+            let mut filters = vec!["showinfo=checksum=0".to_owned()];
+            filters.extend(timing::deinterlace(self.track));
             filters.extend(self.conform_frames(LiveChunk::VIDEO_ORIGIN_S));
             split_into("[0:v:0]", filters, branches)
         } else {

@@ -79,7 +79,8 @@ impl<'a> VideoOutputs<'a> {
             renditions,
             track,
             shift,
-            preparation: timing::deinterlace(track),
+            preparation: [timing::deinterlace(track), scaling::composite_over_black(track)]
+                .concat(),
             conversion: Vec::new(),
             watermark_input: inputs::locate_watermark(source),
             dense: Vec::new(),

@@ -6,6 +6,7 @@ use super::grid::COMMON_RATES;
 use super::recorder::NO_VIDEO;
 use crate::error::{BadVideo, bad};
 use crate::model::live_chunk::AUDIO_RATE;
+use crate::model::mix::Mix;
 use crate::model::recipe::Recipe;
 use crate::model::renditions::{Package, Renditions};
 use crate::model::source::{AudioTrack, Label, Source, Timing, VideoTrack};
@@ -72,6 +73,7 @@ pub fn describe_broadcast(first_recording: Source) -> Result<Source, BadVideo> {
 
     let audio = AudioTrack {
         stream: video.stream,
+        mix: Mix::Standard,
         label: Label::default(),
         codec: String::new(),
         channels: first_recording.audio_tracks.first().map_or(2, |track| track.channels.min(2)),
@@ -87,6 +89,7 @@ pub fn describe_broadcast(first_recording: Source) -> Result<Source, BadVideo> {
         subtitles: Vec::new(),
         chapters: Vec::new(),
         duration_s: 0.0,
+        tracks: Vec::new(),
         warnings: Vec::new(),
         ..first_recording
     })

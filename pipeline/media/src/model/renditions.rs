@@ -242,6 +242,17 @@ impl Renditions {
         !self.videos.is_empty() || !self.stills.is_empty()
     }
 
+    /// Returns whether any output is made from the frames of the source.
+    pub(crate) fn decodes_video(&self) -> bool {
+        self.has_images() || !self.functions.is_empty()
+    }
+
+    /// Returns whether a rendition keeps the CEA-608 captions inside the source's frames. Only x264
+    /// writes them, and a transform passes on nothing but pixels.
+    pub(crate) fn keeps_closed_captions(&self, video: &VideoRendition) -> bool {
+        video.settings.codec == Codec::H264 && self.transform().is_none()
+    }
+
     /// Returns whether a video rendition or a still shows any of this interval of the timeline.
     pub(crate) fn has_images_in(&self, span_s: &Range<f64>) -> bool {
         self.videos.iter().any(|video| video.overlaps(span_s))

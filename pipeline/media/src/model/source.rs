@@ -7,7 +7,9 @@ use num_rational::Rational64;
 use serde::{Deserialize, Serialize};
 
 use crate::model::language::find_language;
+use crate::model::mix::Mix;
 use crate::model::time::{ROUNDING_S, TimeBase, to_f64};
+use crate::model::tracks::{SourceTrack, TrackUse};
 use crate::model::warning::{Warning, WarningCode};
 
 /// With this timescale, a frame lasts a whole number of ticks at nearly all frame rates.
@@ -38,11 +40,9 @@ pub struct Source {
     pub chapters: Vec<Chapter>,
     /// The duration of the longest video or audio stream.
     pub duration_s: f64,
-    /// The file has bitmap subtitles (Blu-ray, DVD, DVB) or teletext, which no output can hold.
-    pub has_other_subtitles: bool,
-    /// The file has an audio track for which ffmpeg has no decoder.
-    pub has_other_audio_tracks: bool,
-    /// The warnings that apply whatever the recipe is.
+    /// All tracks of the file, and whether they were chosen.
+    pub tracks: Vec<SourceTrack>,
+    /// What probing has found, although not all of it may matter for the recipe.
     pub warnings: Vec<Warning>,
     /// If this is set, the other times describe only the part that is kept.
     pub trim: Option<Trim>,
@@ -69,7 +69,7 @@ impl Source {
     /// Iterates over the video stream and then the audio streams.
     pub(crate) fn media_streams(&self) -> impl Iterator<Item = &Stream> {
         let video = self.video_track.iter().map(|track| &track.stream);
-        video.chain(self.audio_tracks.iter().map(|track| &track.stream))
+        video.chain(self.audio_tracks.iter().flat_map(AudioTrack::streams))
     }
 
     /// Iterates over the video, audio and subtitle streams, in this order.
@@ -84,6 +84,13 @@ impl Source {
         }
         self.audio_tracks.truncate(1);
         self.subtitles.clear();
+
+        let kept_indexes: Vec<usize> = self.streams().map(|stream| stream.index).collect();
+        for track in &mut self.tracks {
+            if track.usage != TrackUse::LeftOut && !kept_indexes.contains(&track.index) {
+                track.leave_out("it or another track is damaged");
+            }
+        }
         let message = "Subtitles and further audio tracks are left out: one of them is damaged.";
         self.warnings.push(Warning::new(WarningCode::DamagedTrack, message));
         true
@@ -161,6 +168,7 @@ pub struct VideoTrack {
     /// The container asks players to rotate or mirror the video.
     pub has_display_matrix: bool,
     pub colours: Colours,
+    pub alpha: Option<Alpha>,
     /// This is also set if the header leaves it open, because ffmpeg then checks each frame.
     pub may_be_interlaced: bool,
     pub timing: Timing,
@@ -195,6 +203,15 @@ impl VideoTrack {
         let factor = (box_height / short_side).min(box_width / long_side);
         self.size.scale(factor.min(1.0))
     }
+}
+
+/// Where a video keeps its transparency.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Alpha {
+    InFrames,
+    /// WebM stores it beside the frames of VP8 or VP9, where only libvpx finds it.
+    BesideVp8,
+    BesideVp9,
 }
 
 /// A summary of when the frames of a video track are presented.
@@ -351,7 +368,10 @@ pub enum Mapping {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AudioTrack {
+    /// This is only the first stream if `mix` joins several.
     pub stream: Stream,
+    #[serde(default, skip_serializing_if = "Mix::is_standard")]
+    pub mix: Mix,
     pub label: Label,
     /// ffmpeg's name for the codec, such as `aac`.
     pub codec: String,
@@ -365,6 +385,14 @@ pub struct AudioTrack {
 }
 
 impl AudioTrack {
+    /// Lists the streams of the file that the track is made of.
+    pub fn streams(&self) -> Vec<&Stream> {
+        match &self.mix {
+            Mix::Streams(channels) => channels.iter().map(|(stream, _)| stream).collect(),
+            Mix::Standard | Mix::Channels(_) => vec![&self.stream],
+        }
+    }
+
     /// Returns the sample rate of the outputs, in Hz.
     pub fn output_rate(&self) -> u32 {
         if self.sample_rate == 44_100 { 44_100 } else { 48_000 }

@@ -16,8 +16,18 @@ pub enum WarningCode {
     DamagedTrack,
     /// Most of an audio track is left out, because its timestamps overlap.
     DamagedTimestamps,
+    /// The source is a transport stream with several programs.
+    ProgramsLeftOut,
+    VideoLeftOut,
     AudioLeftOut,
     SubtitlesLeftOut,
+    TooManyTracks,
+    /// The source does not say which speakers its audio channels are for.
+    ChannelsGuessed,
+    /// The colours are wrong, because the video has no layer without Dolby Vision.
+    DolbyVision,
+    /// An output lacks the CEA-608 captions that are inside the source's video.
+    ClosedCaptionsLost,
     LoudnessMissed,
     /// The recipe asks for generated captions, but there are none.
     NoCaptions,

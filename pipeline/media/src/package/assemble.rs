@@ -3,27 +3,24 @@
 //! No media is read here. A file is a new header and a list of byte ranges of artifacts, so any
 //! number of tasks can copy its parts in parallel.
 
-use std::collections::BTreeSet;
-
 use serde::{Deserialize, Serialize};
 
 use crate::container::mp4::codec_name;
-use crate::encode::loudness::Blocks;
 use crate::error::{BadVideo, bad};
 use crate::model::cue::Cue;
-use crate::model::losses::Losses;
 use crate::model::recipe::Codec;
 use crate::model::renditions::{Package, Renditions, VideoRendition};
 use crate::model::source::Source;
 use crate::model::stills::{Purpose, Stills};
 use crate::model::task::{Extent, RenditionId};
-use crate::model::warning::{Warning, WarningCode};
+use crate::model::warning::Warning;
 use crate::package::file::File;
 use crate::package::hls::vod;
 use crate::package::progressive::ProgressiveMp4;
 use crate::package::report::{Report, Still};
 use crate::package::text::{self, SubtitleTrack};
 use crate::package::tracks::SegmentedTrack;
+use crate::package::warnings::list_warnings;
 
 /// The outputs of a job: the files that only need copying, and the inputs of the remaining ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -79,51 +76,6 @@ pub fn assemble(
         return bad("Nothing of the file can be decoded.");
     }
     Ok(Assembly { warnings: list_warnings(source, renditions, reports), ..assembly })
-}
-
-fn list_warnings(source: &Source, renditions: &Renditions, reports: &[Report]) -> Vec<Warning> {
-    let mut losses = Losses::default();
-    for report in reports {
-        losses.merge(&report.losses);
-    }
-
-    let mut warnings = source.warnings.clone();
-    if source.has_other_subtitles && renditions.has_subtitles() {
-        let message = "Subtitles that are not plain text are left out.";
-        warnings.push(Warning::new(WarningCode::SubtitlesLeftOut, message));
-    }
-    if source.has_other_audio_tracks {
-        let message = "An audio track that cannot be decoded is left out.";
-        warnings.push(Warning::new(WarningCode::AudioLeftOut, message));
-    }
-    warnings.extend(losses.explain());
-    if source.audio_tracks.iter().any(|track| track.has_overlapping_packets) {
-        let message = "An audio track has damaged timestamps, so most of it is left out.";
-        warnings.push(Warning::new(WarningCode::DamagedTimestamps, message));
-    }
-    for message in check_loudness(renditions, reports) {
-        warnings.push(Warning::new(WarningCode::LoudnessMissed, message));
-    }
-    if renditions.lacks_captions {
-        let message = "The video has no audio, so there are no captions.";
-        warnings.push(Warning::new(WarningCode::NoCaptions, message));
-    }
-    warnings
-}
-
-/// Returns warnings about the audio renditions that miss the job's target loudness.
-fn check_loudness(renditions: &Renditions, reports: &[Report]) -> BTreeSet<String> {
-    let mut warnings = BTreeSet::new();
-    let Some(target_lufs) = renditions.loudness_lufs else { return warnings };
-
-    for index in 0..renditions.audios.len() {
-        let mut total = Blocks::default();
-        for blocks in reports.iter().filter_map(|report| report.loudness.get(index)) {
-            total.add(blocks);
-        }
-        warnings.extend(total.explain_miss(target_lufs).map(str::to_owned));
-    }
-    warnings
 }
 
 struct Assembler<'a> {

@@ -20,3 +20,4 @@ mod segments;
 pub mod stills;
 mod text;
 mod tracks;
+pub mod warnings;

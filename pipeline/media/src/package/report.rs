@@ -26,7 +26,7 @@ pub struct Report {
     pub cues: BTreeMap<usize, Vec<Cue>>,
     /// What the task of a live chunk could not read or decode.
     pub losses: Losses,
-    /// Whether the H.264 that the task has encoded carries CEA-608 captions.
+    /// Whether the frames that the task has decoded carry CEA-608 captions.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_closed_captions: bool,
     /// The loudness of each encoded audio rendition, if the job normalizes loudness.

@@ -193,6 +193,7 @@ fn assign_decoding_times(frames: &[Frame], end: i64, frame_ticks: i64) -> Vec<Sa
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::model::mix::Mix;
     use crate::model::source::{Label, Stream};
 
     #[test]
@@ -230,6 +231,7 @@ mod tests {
     fn an_audio_chunk_keeps_only_its_own_frames() {
         let track = AudioTrack {
             stream: Stream { index: 0, id: None, time_base: TimeBase::per_second(48_000) },
+            mix: Mix::Standard,
             label: Label::default(),
             codec: "aac".to_owned(),
             channels: 2,

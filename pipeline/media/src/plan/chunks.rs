@@ -197,7 +197,8 @@ impl Planner<'_> {
             if renditions.audios.is_empty() { &[] } else { &source.audio_tracks };
         let subtitles: &[_] = if renditions.has_subtitles() { &source.subtitles } else { &[] };
         for track in audio_tracks {
-            if index.packet_table(&track.stream).presentation_times.is_empty() {
+            let is_empty = |stream| index.packet_table(stream).presentation_times.is_empty();
+            if track.streams().into_iter().any(is_empty) {
                 return Err("an audio track is empty");
             }
         }
@@ -209,7 +210,10 @@ impl Planner<'_> {
             let mut selection = Vec::new();
             for track in audio_tracks {
                 if segments.start < aac::count_segments(track.end_s) {
-                    selection.push((track.stream, self.select_audio_packets(track, &segments)));
+                    for stream in track.streams() {
+                        let packets = self.select_audio_packets(track, stream, &segments);
+                        selection.push((*stream, packets));
+                    }
                 }
             }
             for track in subtitles {
@@ -254,8 +258,12 @@ impl Planner<'_> {
     }
 
     /// Selects the packets of `segments` and of their preroll. There is always at least one.
-    fn select_audio_packets(&self, track: &AudioTrack, segments: &Range<u64>) -> Range<usize> {
-        let stream = &track.stream;
+    fn select_audio_packets(
+        &self,
+        track: &AudioTrack,
+        stream: &Stream,
+        segments: &Range<u64>,
+    ) -> Range<usize> {
         let is_last = segments.end >= aac::count_segments(track.end_s);
         let packets = self.select_with_margin(stream, segments, is_last);
 

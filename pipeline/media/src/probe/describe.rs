@@ -1,18 +1,15 @@
 //! Builds the description of a source from its header and its packets.
 
+use super::channels::{AudioChoice, find_speaker};
 use super::ffprobe::{Header, Packets, StreamHeader};
 use super::timeline::{FileTimeline, list_frames};
 use super::timing::measure_timing;
-use super::video::{choose_video_stream, describe_video_track};
+use super::tracks::{Choice, choose_tracks, find_purpose};
+use super::video::{check_dolby_vision, describe_video_track};
 use crate::error::{BadVideo, bad};
-use crate::model::language::normalize_language_tag;
 use crate::model::source::{AudioTrack, Chapter, Label, Source, Subtitles, VideoTrack};
 use crate::model::time::{TimeBase, format_duration};
 
-const TEXT_SUBTITLE_CODECS: &[&str] =
-    &["ass", "ssa", "subrip", "srt", "webvtt", "mov_text", "text", "microdvd", "subviewer"];
-/// Further audio or subtitle tracks are ignored, because each one needs an encoder.
-const MAX_TRACKS: usize = 64;
 const MAX_CHAPTERS: usize = 1000;
 const FALLBACK_SAMPLE_RATE: u32 = 48_000;
 /// No codec compresses audio in shorter packets. Those of TrueHD last 0.83 ms.
@@ -26,53 +23,59 @@ const MAX_GAP_SAMPLES: f64 = 250e6;
 /// Fails if there is nothing to transcode, if the video is empty or cannot be decoded, or if the
 /// audio has a gap that is too long to fill.
 pub fn describe(header: &Header, packets: &Packets) -> Result<Source, BadVideo> {
+    let Choice { video, audios, subtitles, program, tracks, mut warnings } =
+        choose_tracks(header, packets)?;
+    let header = &keep_program(header, program.as_deref());
+    let first_stream = find_first_stream(header);
+
+    // The tracks that are left out must not decide how long the outputs are.
+    let mut used = header.clone();
+    let audio_streams = audios.iter().flat_map(|audio| audio.streams.iter().copied());
+    used.streams = video.into_iter().chain(audio_streams).cloned().collect();
     let file = ProbedFile {
-        header,
+        header: &used,
         packets,
-        timeline: FileTimeline::new(header, packets),
+        timeline: FileTimeline::new(&used, packets),
         origin_s: header.format.start_time.parse().unwrap_or(0.0),
     };
     file.check_audio_gaps()?;
 
-    // A stream has no sample format if ffmpeg has no decoder for it.
-    let (decodable_audio, other_audio): (Vec<_>, Vec<_>) = header
-        .select_streams("audio")
-        .filter(|stream| stream.channels > 0)
-        .partition(|stream| !stream.sample_fmt.is_empty());
-    let mut audio_tracks: Vec<AudioTrack> =
-        decodable_audio.iter().take(MAX_TRACKS).map(|stream| file.describe_audio(stream)).collect();
-    audio_tracks.sort_by_key(|track| !track.label.is_default);
-
+    let audio_tracks: Vec<_> = audios.into_iter().map(|audio| file.describe_audio(audio)).collect();
     let has_audio = !audio_tracks.is_empty();
-    let video_track = match choose_video_stream(header)? {
-        Some(stream) => Some(file.describe_video(stream, has_audio)?),
-        None if has_audio => None,
-        None => return bad("The file holds neither pictures nor audio that can be decoded."),
-    };
+    let video_track = video.map(|stream| file.describe_video(stream, has_audio)).transpose()?;
+    warnings.extend(video.and_then(check_dolby_vision));
 
-    let (text_subtitles, other_subtitles): (Vec<_>, Vec<_>) = header
-        .select_streams("subtitle")
-        .partition(|stream| TEXT_SUBTITLE_CODECS.contains(&stream.codec_name.as_str()));
-    let subtitles = text_subtitles
+    let subtitles = subtitles
         .iter()
-        .take(MAX_TRACKS)
         .map(|stream| Subtitles { stream: stream.to_stream(), label: read_label(stream) })
         .collect();
 
     Ok(Source {
         container: header.format.format_name.clone(),
         origin_s: file.origin_s,
-        first_stream: find_first_stream(header),
+        first_stream: first_stream.map(|(index, _)| index),
         video_track,
         audio_tracks,
         subtitles,
         chapters: file.list_chapters(),
         duration_s: file.timeline.duration_s(),
-        has_other_subtitles: !other_subtitles.is_empty(),
-        has_other_audio_tracks: !other_audio.is_empty(),
-        warnings: Vec::new(),
+        tracks,
+        warnings,
         trim: None,
     })
+}
+
+/// Returns the header as if the file had only the streams of `program`. The start time changes too,
+/// because each program can have a clock of its own.
+fn keep_program(header: &Header, program: Option<&[usize]>) -> Header {
+    let mut header = header.clone();
+    if let Some(indexes) = program {
+        header.streams.retain(|stream| indexes.contains(&stream.index));
+        if let Some((_, start_s)) = find_first_stream(&header) {
+            header.format.start_time = start_s.to_string();
+        }
+    }
+    header
 }
 
 /// Lists the time of each video frame on the untrimmed timeline, in seconds and in order. The list
@@ -108,18 +111,26 @@ impl ProbedFile<'_> {
         Ok(())
     }
 
-    fn describe_audio(&self, stream: &StreamHeader) -> AudioTrack {
-        let span = self.timeline.span(stream.index);
-        let start_s = span.map_or(self.origin_s, |span| span.start_s);
-        let end_s = span.map_or(self.origin_s, |span| span.end_s);
+    fn describe_audio(&self, audio: AudioChoice<'_>) -> AudioTrack {
+        let stream = audio.streams[0];
+        let spans = || audio.streams.iter().filter_map(|stream| self.timeline.span(stream.index));
+        let start_s = spans().map(|span| span.start_s).reduce(f64::min).unwrap_or(self.origin_s);
+        let end_s = spans().map(|span| span.end_s).reduce(f64::max).unwrap_or(self.origin_s);
         let origin_s = round_origin(self.origin_s, stream.time_base());
         let sample_rate = stream.sample_rate.parse().ok().filter(|rate| *rate > 0);
 
+        // Without a title, a player's menu would not tell a commentary from the main audio.
+        let mut label = read_label(stream);
+        let is_named_after_channel = audio.streams.len() > 1 && find_speaker(stream).is_some();
+        label.title.take_if(|_| is_named_after_channel);
+        label.title = label.title.or_else(|| find_purpose(stream).map(str::to_owned));
+
         AudioTrack {
             stream: stream.to_stream(),
-            label: read_label(stream),
+            label,
             codec: stream.codec_name.clone(),
-            channels: stream.channels,
+            channels: audio.streams.iter().map(|stream| stream.channels).sum(),
+            mix: audio.mix,
             sample_rate: sample_rate.unwrap_or(FALLBACK_SAMPLE_RATE),
             start_s: start_s - origin_s,
             end_s: end_s - origin_s,
@@ -135,8 +146,10 @@ impl ProbedFile<'_> {
         let last_start_s = end_s - stream.time_base().seconds(last.duration);
         let average_step_s = (last_start_s - start_s) / packet_count as f64;
 
-        let is_compressed = !stream.codec_name.starts_with("pcm");
-        is_compressed && packet_count > 2 && average_step_s > 0.0 && average_step_s < MIN_PACKET_S
+        !stream.is_pcm()
+            && packet_count > 2
+            && average_step_s > 0.0
+            && average_step_s < MIN_PACKET_S
     }
 
     fn describe_video(
@@ -158,7 +171,7 @@ impl ProbedFile<'_> {
             timing.last_frame_s = timing.duration_s;
             timing.longest_frame_s = timing.duration_s;
         }
-        Ok(describe_video_track(stream, timing))
+        Ok(describe_video_track(stream, &self.header.format.format_name, timing))
     }
 
     fn list_chapters(&self) -> Vec<Chapter> {
@@ -180,8 +193,8 @@ fn round_origin(origin_s: f64, time_base: TimeBase) -> f64 {
     time_base.seconds(time_base.ticks(origin_s))
 }
 
-/// Finds the value for [`Source::first_stream`].
-fn find_first_stream(header: &Header) -> Option<usize> {
+/// Finds the index for [`Source::first_stream`], and the start time of that stream.
+fn find_first_stream(header: &Header) -> Option<(usize, f64)> {
     if !header.allows_discontinuities() {
         return None;
     }
@@ -191,14 +204,12 @@ fn find_first_stream(header: &Header) -> Option<usize> {
         .filter(|stream| stream.is_decodable_video() || stream.channels > 0)
         .filter_map(|stream| Some((stream.index, stream.start_time.parse::<f64>().ok()?)))
         .min_by(|(_, left_s), (_, right_s)| left_s.total_cmp(right_s))
-        .map(|(index, _)| index)
 }
 
 fn read_label(stream: &StreamHeader) -> Label {
     Label {
-        language: stream.tags.get("language").and_then(|tag| normalize_language_tag(&tag)),
-        // ffprobe calls the title of an MP4 track `name`.
-        title: stream.tags.get("title").or_else(|| stream.tags.get("name")),
+        language: stream.language(),
+        title: stream.title(),
         is_default: stream.has_disposition("default"),
         is_forced: stream.has_disposition("forced"),
     }

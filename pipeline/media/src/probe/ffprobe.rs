@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use crate::container::Packet;
 use crate::error::{BadVideo, bad};
+use crate::model::language::normalize_language_tag;
 use crate::model::source::Stream;
 use crate::model::time::{MAX_TICKS, TimeBase, parse_ratio};
 
@@ -16,13 +17,14 @@ const MAX_TAG_CHARACTERS: usize = 200;
 /// ffmpeg's names of formats, codecs and colours are far shorter.
 const MAX_NAME_BYTES: usize = 64;
 
-/// The format, streams and chapters of a file, as ffprobe prints them in JSON.
+/// The format, streams, chapters and programs of a file, as ffprobe prints them in JSON.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct Header {
     pub(super) streams: Vec<StreamHeader>,
     pub(super) format: Format,
     pub(super) chapters: Vec<ChapterHeader>,
+    programs: Vec<Program>,
 }
 
 impl Header {
@@ -60,6 +62,21 @@ impl Header {
         self.select_streams("video").chain(self.select_streams("audio"))
     }
 
+    /// Lists the streams of the first program that has this one. Returns `None` unless there are
+    /// several programs, not counting those that a recording merely announces.
+    pub(super) fn find_program(&self, stream_index: usize) -> Option<Vec<usize>> {
+        let programs: Vec<Vec<usize>> = self
+            .programs
+            .iter()
+            .filter(|program| !program.streams.is_empty())
+            .map(|program| program.streams.iter().map(|stream| stream.index).collect())
+            .collect();
+        if programs.len() < 2 {
+            return None;
+        }
+        programs.into_iter().find(|indexes| indexes.contains(&stream_index))
+    }
+
     /// Returns whether files of this format can be concatenated, so that timestamps may jump.
     pub(super) fn allows_discontinuities(&self) -> bool {
         matches!(self.format.format_name.as_str(), "mpegts" | "mpeg" | "ogg")
@@ -75,6 +92,14 @@ pub(super) struct Format {
     pub start_time: String,
     #[serde(deserialize_with = "read_number")]
     pub duration: String,
+}
+
+/// One service of a transport stream, such as a television channel.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+struct Program {
+    /// Only their indexes are printed.
+    streams: Vec<StreamHeader>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -94,6 +119,7 @@ pub(super) struct StreamHeader {
     disposition: BTreeMap<String, i64>,
     side_data_list: Vec<Value>,
     pub tags: Tags,
+    #[serde(deserialize_with = "read_name")]
     pub codec_type: String,
     #[serde(deserialize_with = "read_name")]
     pub codec_name: String,
@@ -120,6 +146,7 @@ pub(super) struct StreamHeader {
     pub avg_frame_rate: String,
 
     pub channels: u32,
+    pub channel_layout: String,
     pub sample_rate: String,
     pub sample_fmt: String,
 }
@@ -135,6 +162,31 @@ impl StreamHeader {
 
     pub fn is_decodable_video(&self) -> bool {
         self.width > 0 && self.height > 0 && !self.pix_fmt.is_empty()
+    }
+
+    /// A stream has no sample format if ffmpeg has no decoder for it.
+    pub fn is_decodable_audio(&self) -> bool {
+        self.codec_type == "audio" && self.channels > 0 && !self.sample_fmt.is_empty()
+    }
+
+    pub fn is_pcm(&self) -> bool {
+        self.codec_name.starts_with("pcm")
+    }
+
+    /// MXF keeps closed captions in such a stream (SMPTE ST 436). Only ffprobe 8 names its codec.
+    pub fn is_ancillary_data(&self) -> bool {
+        let data_type = self.tags.get("data_type").unwrap_or_default();
+        data_type.contains("smpte_436") || self.codec_name.contains("smpte_436")
+    }
+
+    /// Returns a three-letter code.
+    pub fn language(&self) -> Option<String> {
+        normalize_language_tag(&self.tags.get("language")?)
+    }
+
+    pub fn title(&self) -> Option<String> {
+        // ffprobe calls the title of an MP4 track `name`.
+        self.tags.get("title").or_else(|| self.tags.get("name"))
     }
 
     pub fn time_base(&self) -> TimeBase {

@@ -7,8 +7,10 @@
 //! - For any other file, ffprobe lists all packets. [`describe()`] turns them into the source, and
 //!   [`index::Index::from_packets`] into the index.
 //!
-//! [`ffprobe`] parses what ffprobe prints. `timeline`, `timing` and `video` interpret it.
+//! [`ffprobe`] parses what ffprobe prints. `tracks` chooses among the streams, and `channels`,
+//! `timeline`, `timing` and `video` describe them.
 
+mod channels;
 mod container_index;
 mod describe;
 pub mod ffprobe;
@@ -16,6 +18,9 @@ pub mod index;
 mod packet_columns;
 mod timeline;
 mod timing;
+mod tracks;
+#[cfg(test)]
+mod tracks_tests;
 mod truncation;
 mod video;
 

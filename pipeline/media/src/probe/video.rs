@@ -1,41 +1,22 @@
-//! Chooses the video stream, and describes its geometry, colours and 3D or 360° metadata.
+//! Describes a video stream's geometry, colours and 3D or 360° metadata.
 
 use num_rational::Rational64;
 
-use super::ffprobe::{Header, StreamHeader};
-use crate::error::{BadVideo, bad};
+use super::ffprobe::StreamHeader;
 use crate::model::source::{
-    Colours, Mapping, Matrix, Projection, Size, Timing, Transfer, VideoTrack,
+    Alpha, Colours, Mapping, Matrix, Projection, Size, Timing, Transfer, VideoTrack,
 };
 use crate::model::time::parse_ratio;
+use crate::model::warning::{Warning, WarningCode};
 
 /// Video in these codecs can be interlaced even though its header has no field order.
 const INTERLACEABLE_CODECS: &[&str] =
     &["mpeg2video", "mpeg4", "dvvideo", "vc1", "wmv3", "mjpeg", "prores", "dnxhd", "h264"];
+/// The names of ffmpeg's pixel formats with an alpha channel contain one of these.
+const ALPHA_FORMATS: &[&str] =
+    &["yuva", "ayuv", "vuya", "rgba", "argb", "bgra", "abgr", "gbrap", "ya8", "ya16"];
 
-/// Chooses the stream that a player would show. Cover art counts only if there is no other video.
-///
-/// # Errors
-/// Fails if the file has video that cannot be decoded.
-pub fn choose_video_stream(header: &Header) -> Result<Option<&StreamHeader>, BadVideo> {
-    let best = header.select_streams("video").min_by_key(|stream| {
-        (stream.is_cover_art(), !stream.is_decodable_video(), !stream.has_disposition("default"))
-    });
-    let Some(stream) = best else { return Ok(None) };
-
-    if stream.is_decodable_video() {
-        Ok(Some(stream))
-    } else if stream.is_cover_art() {
-        Ok(None)
-    } else if matches!(stream.codec_name.as_str(), "" | "unknown") {
-        let tag = &stream.codec_tag_string;
-        bad(format!("The video's codec is not supported ({tag}): export it as H.264 or H.265."))
-    } else {
-        bad("The video holds no picture that can be decoded: it is damaged or empty.")
-    }
-}
-
-pub fn describe_video_track(stream: &StreamHeader, timing: Timing) -> VideoTrack {
+pub fn describe_video_track(stream: &StreamHeader, container: &str, timing: Timing) -> VideoTrack {
     let mut size = Size { width: stream.width, height: stream.height };
     let mut pixel_aspect = parse_ratio(&stream.sample_aspect_ratio).unwrap_or(Rational64::ONE);
 
@@ -53,10 +34,40 @@ pub fn describe_video_track(stream: &StreamHeader, timing: Timing) -> VideoTrack
         pixel_aspect,
         has_display_matrix: rotation.is_some(),
         colours: describe_colours(stream, size),
+        alpha: find_alpha(stream, container),
         may_be_interlaced: may_be_interlaced(stream),
         timing,
         projection: find_projection(stream),
         stereo_mode: find_stereo_mode(stream),
+    }
+}
+
+/// Warns about Dolby Vision whose base layer is not YCbCr, which ffmpeg cannot convert.
+pub fn check_dolby_vision(stream: &StreamHeader) -> Option<Warning> {
+    let is_incompatible = match stream.find_side_data("DOVI configuration record") {
+        // Old files with the compatible profiles 4 and 7 also have the id 0.
+        Some(record) => {
+            let profile = record["dv_profile"].as_u64()?;
+            profile == 5 || (profile >= 8 && record["dv_bl_signal_compatibility_id"] == 0)
+        }
+        None => ["dvh1", "dvhe", "dva1", "dvav", "dav1"].contains(&&*stream.codec_tag_string),
+    };
+    let message = "The video is Dolby Vision without a compatible base layer, as in profile 5, so \
+        its colours are green and purple. Use a version in HDR10 or SDR.";
+    is_incompatible.then(|| Warning::new(WarningCode::DolbyVision, message))
+}
+
+fn find_alpha(stream: &StreamHeader, container: &str) -> Option<Alpha> {
+    let has_alpha_beside = stream.tags.get("alpha_mode").is_some_and(|mode| mode == "1");
+    let has_alpha_format = ALPHA_FORMATS.iter().any(|name| stream.pix_fmt.contains(name));
+
+    match stream.codec_name.as_str() {
+        "vp8" if has_alpha_beside => Some(Alpha::BesideVp8),
+        "vp9" if has_alpha_beside => Some(Alpha::BesideVp9),
+        "png" | "apng" if stream.pix_fmt == "pal8" => Some(Alpha::InFrames),
+        // Screen recorders leave the fourth byte of a Windows bitmap at 0, and players ignore it.
+        "rawvideo" if container == "avi" => None,
+        _ => has_alpha_format.then_some(Alpha::InFrames),
     }
 }
 
@@ -71,11 +82,16 @@ fn may_be_interlaced(stream: &StreamHeader) -> bool {
 
 fn describe_colours(stream: &StreamHeader, size: Size) -> Colours {
     let default_matrix = Matrix::guess(size);
-    let has_rgb_pixels =
-        ["rgb", "bgr", "gbr", "pal8"].iter().any(|name| stream.pix_fmt.contains(name));
+    let has_rgb_pixels = ["rgb", "bgr", "gbr", "pal8", "ya8", "ya16"]
+        .iter()
+        .any(|name| stream.pix_fmt.contains(name));
+    // ffmpeg takes grayscale for full range, unless the file says otherwise.
+    let is_full_range_gray = stream.pix_fmt.starts_with("gray") && stream.color_range != "tv";
     Colours {
         is_rgb: stream.color_space == "gbr" || has_rgb_pixels,
-        is_full_range: stream.color_range == "pc" || stream.pix_fmt.starts_with("yuvj"),
+        is_full_range: stream.color_range == "pc"
+            || stream.pix_fmt.starts_with("yuvj")
+            || is_full_range_gray,
         matrix: Matrix::from_name(&stream.color_space).unwrap_or(default_matrix),
         primaries: match stream.color_primaries.as_str() {
             "" | "unknown" | "unspecified" | "reserved" => default_matrix.name().to_owned(),

@@ -6,6 +6,8 @@ use serde::Serialize;
 use vp_jobs::JobId;
 use vp_jobs::input::{Broadcast, JobInput};
 use vp_jobs::records::{Closed, FailedAttempt, JobResult, Output, ReasonCode, State, Submitted};
+use vp_media::model::tracks::SourceTrack;
+use vp_media::model::warning::Warning;
 
 use crate::Damaged;
 
@@ -85,6 +87,8 @@ pub struct Job {
     pub cancel_requested: bool,
     pub reason: Option<String>,
     pub reason_code: Option<ReasonCode>,
+    pub warnings: Vec<Warning>,
+    pub tracks: Vec<SourceTrack>,
     pub failed_attempts: Vec<FailedAttempt>,
     /// The CPU time of all attempts that have ended.
     pub cpu_s: Option<f64>,
@@ -142,6 +146,8 @@ impl Job {
     fn add_result(&mut self, result: JobResult) {
         self.reason = result.reason;
         self.reason_code = result.reason_code;
+        self.warnings = result.warnings;
+        self.tracks = result.tracks;
         self.failed_attempts = result.failed_attempts;
         self.cpu_s = result.cpu_s;
         self.progress = result.progress;

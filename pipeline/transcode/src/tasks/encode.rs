@@ -46,6 +46,7 @@ pub async fn encode_video_chunk(attempt: &Attempt<'_>, chunk: &VideoChunk) -> Re
 
     let collect = || attempt.collector(&commands).collect_video_chunk(track, chunk);
     let (report, artifacts) = enforce_bitrates(&commands, list_passes, run, collect).await?;
+    let report = Report { has_closed_captions: exit.has_closed_captions, ..report };
     let boundaries = report.boundaries.clone();
     attempt.store_video_results(&renditions, report, artifacts).await?;
 
@@ -131,7 +132,11 @@ pub async fn encode_unchunked(attempt: &Attempt<'_>) -> Result<(Report, Vec<Arti
 
         let collect = || attempt.collector(&commands).collect_unchunked();
         let (report, artifacts) = enforce_bitrates(&commands, list_passes, run, collect).await?;
-        let report = Report { loudness: normalization.loudness, ..report };
+        let report = Report {
+            loudness: normalization.loudness,
+            has_closed_captions: exit.has_closed_captions,
+            ..report
+        };
         return Ok((report, artifacts));
     }
 }

@@ -99,6 +99,7 @@ async fn encode_inputs(
     let collector = Collector::new(source, &renditions, &attempt.tools.scratch, LIVE_PREFIX);
     let (mut report, artifacts) = collector.collect_live_chunk(track, chunk, dropped_renditions)?;
     report.losses.add(Loss::DamagedSegments, exit.has_skipped_packets.into());
+    report.has_closed_captions = exit.has_closed_captions;
     Ok((report, artifacts))
 }
 

@@ -22,6 +22,7 @@ use vp_media::model::renditions::Renditions;
 use vp_media::model::source::Source;
 use vp_media::model::stills::Purpose;
 use vp_media::model::task::{CaptionStep, Extent, Part, UNCHUNKED_TASK, Work};
+use vp_media::model::tracks::list_tracks;
 use vp_media::package::assemble::{self, Sheets, Speech};
 use vp_media::package::collect::Artifact;
 use vp_media::package::file::File;
@@ -185,6 +186,7 @@ async fn write_outputs(
     let duration_s = (source.video_duration_s() * 1e6).round() / 1e6;
     let finished = Finished {
         warnings: assembly.warnings,
+        tracks: list_tracks(source, renditions),
         outputs,
         video: (frames > 0).then_some(VideoSummary { frames, duration_s }),
         audio: (!renditions.audios.is_empty()).then_some(AudioSummary { duration_s }),

@@ -108,6 +108,7 @@ fn slow_a_dry_run_writes_nothing_and_prints_commands_that_a_shell_can_run() {
     let text = String::from_utf8(output.stdout).unwrap();
     let ffmpeg = text.lines().find(|line| line.starts_with("ffmpeg ")).unwrap();
     assert!(ffmpeg.contains("-crf 31"), "{text}");
+    assert!(text.contains("Track    1 (audio, aac, mono): kept as the default audio"), "{text}");
 
     let shell = Command::new("sh").args(["-c", ffmpeg]).current_dir(fixture.path("")).output();
     assert_exit(&shell.unwrap(), 0, "");

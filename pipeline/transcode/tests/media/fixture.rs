@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 use vp_jobs::tasks::{Finished, Outcome, Task, TaskState};
 use vp_jobs::{Plan, Recipe, hash};
+use vp_media::model::warning::WarningCode;
 use vp_transcode::local::{Event, Runner, TaskFailure};
 use vp_transcode::planning::{Job, Settings};
 use vp_transcode::store::Store;
@@ -56,6 +57,10 @@ impl Outputs {
 
     pub fn hashes(&self) -> Vec<&str> {
         self.finished.outputs.iter().map(|output| output.sha256.as_str()).collect()
+    }
+
+    pub fn warning_codes(&self) -> Vec<WarningCode> {
+        self.finished.warnings.iter().map(|warning| warning.code).collect()
     }
 
     pub fn text(&self, name: &str) -> String {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use serde_json::{Value, json};
 use vp_jobs::tasks::TaskState;
 use vp_jobs::{Recipe, keys};
+use vp_media::model::warning::WarningCode;
 use vp_transcode::archives::{PackedFunction, find_user_cache, pack_function};
 use vp_transcode::planning::Job;
 
@@ -14,6 +15,7 @@ use crate::player::{
     assert_near, decode, decode_frames, measure_difference, probe_frame_times, probe_video,
 };
 use crate::video::SOURCES;
+use crate::visible::make_captioned_clip;
 
 const ROWS: &str = "{name: rows.jsonl, kind: rows, function: own}";
 const IMAGES: &str = "{name: video.mp4, kind: transcode, video: {crf: 8}}, \
@@ -343,4 +345,15 @@ async fn slow_chunks_of_any_container_give_the_same_rows_frames_and_subtitles() 
         let expected = harness.fixture.transcode_unchunked(&clip, VIDEO).await;
         assert_same_audio_and_subtitles(&expected, &harness.run_unchunked(&clip, VIDEO).await);
     }
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_closed_captions_that_a_transform_drops_are_reported() {
+    let harness = Harness::new(UNCHANGED).await;
+    let clip = make_captioned_clip(&harness.fixture);
+
+    let result = harness.run_chunked(&clip, "{name: hls.m3u8, kind: hls}").await;
+    assert_eq!(result.warning_codes(), [WarningCode::ClosedCaptionsLost]);
+    assert!(result.text("hls.m3u8").contains("CLOSED-CAPTIONS=NONE"));
 }

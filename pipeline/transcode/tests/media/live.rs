@@ -16,6 +16,7 @@ use crate::player::{
     FRAME_HEIGHT, FRAME_WIDTH, assert_near, decode_frames, decode_samples, find_peak,
     probe_duration_s, probe_frame_times, probe_video,
 };
+use crate::visible::{CAPTION_WORDS, make_captioned_clip, read_caption_words};
 
 const SAMPLE_RATE: u32 = 48_000;
 const LEFT_EDGE_PIXEL: usize = FRAME_HEIGHT / 2 * FRAME_WIDTH;
@@ -264,4 +265,17 @@ async fn slow_unreadable_audio_is_left_out_only_if_the_driver_allows_it() {
 fn build_empty_batch(plan: &Plan) -> ChunkBatch {
     let source = plan.spec.source.as_ref().unwrap();
     Timeline::new(source.video_track.as_ref().unwrap(), None).end().remove(0)
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_a_broadcast_keeps_its_closed_captions() {
+    let fixture = Fixture::new();
+    make_captioned_clip(&fixture);
+    let recordings = record(&fixture, Protocol::Rtmp, "-i captioned.mp4 -c copy");
+    let (plan, segments) = ingest(&fixture, &[recordings]).await;
+
+    let result = transcode(&fixture, &plan, &segments).await;
+    assert_eq!(read_caption_words(&result.file("recording.mp4")), CAPTION_WORDS);
+    assert!(result.text("hls.m3u8").contains("TYPE=CLOSED-CAPTIONS"));
 }

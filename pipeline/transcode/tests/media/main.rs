@@ -16,4 +16,6 @@ mod live;
 mod outputs;
 mod player;
 mod processors;
+mod tracks;
 mod video;
+mod visible;

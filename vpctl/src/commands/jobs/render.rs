@@ -104,6 +104,9 @@ pub fn render_details(job: &Job, screen: &Screen) -> String {
     add_row("took", period.map(|(from, to)| format_duration(to.saturating_sub(from))));
     add_row("CPU time", job.cpu_s.map(format_cpu_time));
 
+    for track in &job.tracks {
+        add_row("track", Some(track.to_string()));
+    }
     for FailedAttempt { task, attempt, worker, reason } in &job.failed_attempts {
         let worker = worker.as_deref().unwrap_or("an unknown worker");
         let reason = reason.replace(char::is_control, " ");

@@ -3,6 +3,7 @@
 use crate::encode::filters::audio_clock;
 use crate::encode::loudness::Gain;
 use crate::model::aac::PREROLL_S;
+use crate::model::mix::{Mix, Pan};
 use crate::model::source::{AudioTrack, Trim};
 use crate::model::time::Timestamp;
 
@@ -18,70 +19,117 @@ pub const MIX_FOR_SPEECH: &str = "asplit[left][right];\
     [right]pan=mono|c0=FR+FC,aphaseshift=shift=0.5[shifted];\
     [unshifted][shifted]amix,volume=3dB";
 
-/// Prepares an entire track for the encoder. Gaps are filled with silence to keep A/V sync.
-pub fn prepare_unchunked(
-    track: &AudioTrack,
-    trim: Option<Trim>,
-    gain: Option<&Gain>,
-) -> Vec<String> {
-    let mut filters = audio_clock::synchronize(track, None);
+/// The filters that prepare a track for the encoder.
+pub struct Filters {
+    /// These place each stream of the track on the timeline.
+    pub per_stream: Vec<Vec<String>>,
+    /// The time at which all placed streams begin. Only a track of several streams needs it.
+    pub first_second: i64,
+    /// These follow once the streams are mixed.
+    pub common: Vec<String>,
+}
+
+impl Filters {
+    /// Returns the chain for a track with one stream.
+    pub fn into_chain(self) -> String {
+        [self.per_stream.concat(), self.common].concat().join(",")
+    }
+
+    /// Returns a graph that mixes the `inputs`, which are link labels, into the link `output`.
+    pub fn into_graph(self, track: &AudioTrack, inputs: &[(String, Pan)], output: &str) -> String {
+        let mut graph = String::new();
+        let mut links = String::new();
+        for (number, ((input, pan), filters)) in inputs.iter().zip(self.per_stream).enumerate() {
+            let link = format!("[{output}_{number}]");
+            let pan = pan_to_stereo(&[("c0".to_owned(), *pan)]);
+            graph += &format!("[{input}]{},{pan}{link};", filters.join(","));
+            links += &link;
+        }
+
+        // `amix` takes its timestamps from the first input, which may end before the others.
+        let first_sample = self.first_second * i64::from(track.output_rate());
+        let mix = format!("amix=inputs={}:normalize=0,asetpts=N+{first_sample}", inputs.len());
+        format!("{graph}{links}{mix},{}[{output}]", self.common.join(","))
+    }
+}
+
+/// Prepares an entire track. Gaps are filled with silence to keep A/V sync.
+pub fn prepare_unchunked(track: &AudioTrack, trim: Option<Trim>, gain: Option<&Gain>) -> Filters {
+    // Streams that are mixed must begin together.
+    let stream_count = track.streams().len();
+    let placement = audio_clock::synchronize(track, (stream_count > 1).then_some(0));
+
+    let mut common = Vec::new();
     if let Some(Trim { start_s, duration_s, .. }) = trim {
-        filters.push(match duration_s {
+        common.push(match duration_s {
             Some(duration_s) => format!("atrim=start={start_s:.6}:end={:.6}", start_s + duration_s),
             None => format!("atrim=start={start_s:.6}"),
         });
-        filters.push(format!("asetpts=PTS-round({start_s:.6}/TB)"));
+        common.push(format!("asetpts=PTS-round({start_s:.6}/TB)"));
     }
-
-    filters.push(downmix(track));
-    filters.extend(gain.map(|gain| amplify(track, gain)));
-    filters
+    common.push(downmix(track));
+    common.extend(gain.map(|gain| amplify(track, gain)));
+    Filters { per_stream: vec![placement; stream_count], first_second: 0, common }
 }
 
 /// Prepares exactly the output samples from `start_sample` to `end_sample`, or else to the end of
-/// the track, for the encoder. `shift` moves the input's timestamps onto the timeline.
+/// the track. `shifts` move the timestamps of its streams onto the timeline.
 pub fn prepare_chunk(
     track: &AudioTrack,
-    shift: Timestamp,
+    shifts: &[Timestamp],
     start_sample: i64,
     end_sample: Option<i64>,
     gain: Option<&Gain>,
-) -> Vec<String> {
-    let mut filters = Vec::new();
-    filters.extend(audio_clock::undo_input_scale(track));
-    filters.push(format!("asetpts=PTS+round({:.9}/TB)", shift.seconds()));
-
+) -> Filters {
     // The first cut is coarse. It is at a full second, where the samples of the input and the
     // output coincide, so that all chunks resample alike.
     let rate = i64::from(track.output_rate());
     let first_second = (start_sample / rate - PREROLL_S as i64).max(0);
     let start_s = track.start_s.max(first_second as f64);
-    filters.push(match end_sample {
+    let coarse_cut = match end_sample {
         Some(end_sample) => format!("atrim=start={start_s:.6}:end={}", end_sample / rate + 2),
         None => format!("atrim=start={start_s:.6}"),
-    });
-    filters.extend(audio_clock::synchronize(track, Some(first_second)));
+    };
 
-    filters.push(downmix(track));
-    filters.extend(gain.map(|gain| amplify(track, gain)));
-    filters.push(match end_sample {
+    let mut per_stream = Vec::new();
+    for shift in shifts {
+        let mut filters = Vec::from_iter(audio_clock::undo_input_scale(track));
+        filters.push(format!("asetpts=PTS+round({:.9}/TB)", shift.seconds()));
+        filters.push(coarse_cut.clone());
+        filters.extend(audio_clock::synchronize(track, Some(first_second)));
+        per_stream.push(filters);
+    }
+
+    let mut common = vec![downmix(track)];
+    common.extend(gain.map(|gain| amplify(track, gain)));
+    common.push(match end_sample {
         Some(end_sample) => format!("apad,atrim=start_pts={start_sample}:end_pts={end_sample}"),
         None => format!("atrim=start_pts={start_sample}"),
     });
-    filters
+    Filters { per_stream, first_second, common }
 }
 
 /// Forces mono or stereo, even if the channel layout is unusual or changes midway.
 pub fn downmix(track: &AudioTrack) -> String {
-    match track.channels {
-        1 => "aformat=channel_layouts=mono".to_owned(),
-        2 => "aformat=channel_layouts=stereo".to_owned(),
-        _ => {
-            // The sum of loud surround channels exceeds full scale.
-            let limiter = "alimiter=limit=0.95:level=0:latency=1";
-            format!("aformat=sample_fmts=fltp:channel_layouts=stereo,{limiter}")
-        }
+    // The sum of loud surround channels exceeds full scale.
+    let limiter = "alimiter=limit=0.95:level=0:latency=1";
+    match (&track.mix, track.channels) {
+        (Mix::Channels(channels), _) => format!("{},{limiter}", pan_to_stereo(channels)),
+        (_, 1) => "aformat=channel_layouts=mono".to_owned(),
+        (_, 2) => "aformat=channel_layouts=stereo".to_owned(),
+        _ => format!("aformat=sample_fmts=fltp:channel_layouts=stereo,{limiter}"),
     }
+}
+
+/// Mixes named channels. It does so in floating point, because integers would clip.
+fn pan_to_stereo(channels: &[(String, Pan)]) -> String {
+    let mut left = String::new();
+    let mut right = String::new();
+    for (name, pan) in channels {
+        left += &format!("{:+.4}*{name}", pan.left);
+        right += &format!("{:+.4}*{name}", pan.right);
+    }
+    format!("aformat=sample_fmts=fltp,pan=stereo|c0={left}|c1={right}")
 }
 
 /// Applies the gain, and limits the true peaks that would exceed its ceiling.

@@ -42,6 +42,23 @@ impl Target {
     }
 }
 
+/// Makes transparent pixels black. If the alpha channel were merely dropped, they would show
+/// whatever colour is hidden in them.
+pub fn composite_over_black(track: &VideoTrack) -> Vec<String> {
+    if track.alpha.is_none() {
+        return Vec::new();
+    }
+    // `premultiply` takes only a few formats, and an automatic conversion could change the colours.
+    let range = name_scale_range(track.colours.is_full_range);
+    let conversion = if track.colours.is_rgb {
+        "format=gbrap|gbrap16le".to_owned()
+    } else {
+        let scale = format!("scale=flags={SCALER_FLAGS}:in_range={range}:out_range={range}");
+        format!("{scale},format=yuva444p|yuva444p10le|yuva444p12le|yuva444p16le")
+    };
+    vec![conversion, "premultiply=inplace=1".to_owned()]
+}
+
 /// Scales frames to `size`, converts them to 8-bit SDR in 4:2:0, and applies the target's effect.
 pub fn scale(track: &VideoTrack, size: Size, target: Target) -> Vec<String> {
     let matrix = target.matrix(size);
@@ -142,31 +159,35 @@ struct ColourConversion {
 }
 
 fn convert_colours(source: &Colours, matrix: Matrix, to_full_range: bool) -> ColourConversion {
-    let is_unchanged = source.matrix == matrix && source.is_full_range == to_full_range;
+    // Unless `scale` is given both ranges, what it does to full range depends on the pixel format,
+    // on whether the size changes, and on ffmpeg's version.
+    let in_range = name_scale_range(source.is_full_range);
 
     let mut conversion = ColourConversion::default();
     if needs_linear_light(source) {
+        if source.is_full_range {
+            conversion.scale_options = ":in_range=pc:out_range=pc".to_owned();
+        }
         conversion.filters = convert_from_bt2020(source, matrix, to_full_range);
     } else if source.is_rgb {
         conversion.scale_options = format!(":{}", convert_from_rgb(matrix, to_full_range));
-    } else if is_unchanged {
-        return conversion;
     } else if to_full_range {
         conversion.scale_options = format!(
-            ":in_color_matrix={}:out_color_matrix={}:in_range={}:out_range=pc",
+            ":in_color_matrix={}:out_color_matrix={}:in_range={in_range}:out_range=pc",
             source.matrix.scale_name(),
             matrix.scale_name(),
-            name_scale_range(source.is_full_range),
         );
     } else {
-        // `scale` would need four times the CPU time, because it converts through RGB.
-        let zscale = format!(
-            "zscale=min={}:m={}:rin={}:r=limited",
-            source.matrix.zscale_name(),
-            matrix.zscale_name(),
-            name_zscale_range(source.is_full_range),
-        );
-        conversion.filters = vec!["format=yuv420p|yuvj420p".to_owned(), zscale];
+        if source.is_full_range {
+            conversion.scale_options = ":in_range=pc:out_range=tv".to_owned();
+        }
+        if source.matrix != matrix {
+            // `scale` would need four times the CPU time, because it converts through RGB.
+            let from = source.matrix.zscale_name();
+            let to = matrix.zscale_name();
+            let zscale = format!("zscale=min={from}:m={to}:rin=limited:r=limited");
+            conversion.filters = vec!["format=yuv420p".to_owned(), zscale];
+        }
     }
     conversion
 }

@@ -11,6 +11,8 @@ use vp_jobs::tasks::Finished;
 use vp_media::model::renditions::Renditions;
 use vp_media::model::source::{Size, Source};
 use vp_media::model::time::format_duration;
+use vp_media::model::tracks::list_tracks;
+use vp_media::package::warnings::list_source_warnings;
 use vp_transcode::Failure;
 use vp_transcode::local::{TaskDescription, describe_tasks};
 use vp_transcode::planning::Job;
@@ -70,6 +72,7 @@ fn convert_result_to_json(finished: &Finished, directory: &Path) -> Value {
         "audio": finished.audio,
         "warning": finished.reason(),
         "warnings": finished.warnings,
+        "tracks": finished.tracks,
     })
 }
 
@@ -77,10 +80,22 @@ pub fn format_plan(job: &Job, as_json: bool) -> Result<String, Failure> {
     let recipe = &job.plan.spec.recipe;
     let outputs: Vec<&str> = recipe.outputs.iter().map(|output| output.name.as_str()).collect();
     let tasks = describe_tasks(job)?;
+
+    let mut renditions = Renditions::default();
+    let mut tracks = Vec::new();
+    let mut warnings = Vec::new();
+    if let Some(source) = &job.plan.spec.source {
+        renditions = Renditions::new(recipe, source)?;
+        tracks = list_tracks(source, &renditions);
+        warnings = list_source_warnings(source, &renditions);
+    }
+
     if as_json {
         let plan = json!({
             "recipe": recipe.name,
             "duration_s": job.plan.duration_s,
+            "tracks": tracks,
+            "warnings": warnings,
             "outputs": outputs,
             "unchunked_reason": job.unchunked_reason,
             "tasks": tasks,
@@ -91,8 +106,10 @@ pub fn format_plan(job: &Job, as_json: bool) -> Result<String, Failure> {
     let mut lines = vec![format!("Recipe   {}: {}", recipe.name, recipe.summary)];
     if let Some(source) = &job.plan.spec.source {
         lines.push(format!("Source   {}", describe_source(source)));
-        lines.extend(describe_renditions(&Renditions::new(recipe, source)?));
     }
+    lines.extend(tracks.iter().map(|track| format!("Track    {track}")));
+    lines.extend(warnings.iter().map(|warning| format!("Warning  {}", warning.message)));
+    lines.extend(describe_renditions(&renditions));
     lines.push(format!("Outputs  {}", outputs.join(", ")));
     lines.push(match &job.unchunked_reason {
         Some(reason) => format!("Chunks   none ({reason})"),

@@ -1,0 +1,86 @@
+//! Lists what the outputs of a job lack, and what vp had to guess.
+
+use std::collections::BTreeSet;
+
+use crate::encode::loudness::Blocks;
+use crate::model::losses::Losses;
+use crate::model::renditions::Renditions;
+use crate::model::source::Source;
+use crate::model::warning::{Warning, WarningCode};
+use crate::package::report::Report;
+
+/// Lists the warnings that are known before anything is encoded.
+pub fn list_source_warnings(source: &Source, renditions: &Renditions) -> Vec<Warning> {
+    let mut warnings = source.warnings.clone();
+    warnings.retain(|warning| is_relevant(warning.code, renditions));
+
+    if source.audio_tracks.iter().any(|track| track.has_overlapping_packets) {
+        let message = "An audio track has damaged timestamps, so most of it is left out.";
+        warnings.push(Warning::new(WarningCode::DamagedTimestamps, message));
+    }
+    if renditions.lacks_captions {
+        let message = "The video has no audio, so there are no captions.";
+        warnings.push(Warning::new(WarningCode::NoCaptions, message));
+    }
+    warnings
+}
+
+/// Lists all warnings, given the reports of all tasks.
+pub(super) fn list_warnings(
+    source: &Source,
+    renditions: &Renditions,
+    reports: &[Report],
+) -> Vec<Warning> {
+    let mut warnings = list_source_warnings(source, renditions);
+    if reports.iter().any(|report| report.has_closed_captions) {
+        warnings.extend(check_closed_captions(renditions));
+    }
+
+    let mut losses = Losses::default();
+    for report in reports {
+        losses.merge(&report.losses);
+    }
+    warnings.extend(losses.explain());
+
+    for message in check_loudness(renditions, reports) {
+        warnings.push(Warning::new(WarningCode::LoudnessMissed, message));
+    }
+    warnings
+}
+
+/// Returns whether a finding about the source makes a difference to the outputs.
+fn is_relevant(code: WarningCode, renditions: &Renditions) -> bool {
+    match code {
+        WarningCode::VideoLeftOut | WarningCode::DolbyVision => renditions.decodes_video(),
+        WarningCode::ChannelsGuessed => !renditions.audios.is_empty(),
+        WarningCode::SubtitlesLeftOut => renditions.has_subtitles(),
+        _ => true,
+    }
+}
+
+/// Warns if a video rendition lacks the closed captions of the source.
+fn check_closed_captions(renditions: &Renditions) -> Option<Warning> {
+    if renditions.videos.iter().all(|video| renditions.keeps_closed_captions(video)) {
+        return None;
+    }
+    let message = match renditions.transform() {
+        Some(_) => "The closed captions (CEA-608) are left out, because a transform drops them.",
+        None => "The closed captions (CEA-608) are left out of AV1. Use H.264 to keep them.",
+    };
+    Some(Warning::new(WarningCode::ClosedCaptionsLost, message))
+}
+
+/// Returns warnings about the audio renditions that miss the job's target loudness.
+fn check_loudness(renditions: &Renditions, reports: &[Report]) -> BTreeSet<String> {
+    let mut warnings = BTreeSet::new();
+    let Some(target_lufs) = renditions.loudness_lufs else { return warnings };
+
+    for index in 0..renditions.audios.len() {
+        let mut total = Blocks::default();
+        for blocks in reports.iter().filter_map(|report| report.loudness.get(index)) {
+            total.add(blocks);
+        }
+        warnings.extend(total.explain_miss(target_lufs).map(str::to_owned));
+    }
+    warnings
+}
