@@ -78,7 +78,7 @@ def measure_duration_s(clip: Path) -> float:
 def plain_ffmpeg(clip: Path, directory: Path) -> None:
     """One command makes the three files of the recipe `web`, with the workers' nice value."""
     duration_s = measure_duration_s(clip)
-    video = "-map 0:a? -c:v libx264 -preset veryfast -crf 23 -c:a aac -b:a 128k"
+    video = "-map 0:a? -c:v libx264 -preset veryfast -trellis 1 -crf 24 -c:a aac -b:a 128k"
     still = "-frames:v 1 -update 1"
     outputs = {
         "video.mp4": f"{video} -movflags +faststart",

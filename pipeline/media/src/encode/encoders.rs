@@ -34,7 +34,7 @@ pub(super) fn encode_video(
     let threads = if is_single_threaded { 1 } else { settings.threads };
 
     let mut args = match settings.codec {
-        Codec::H264 => configure_x264(timing, video.max_kbps, scope, threads),
+        Codec::H264 => configure_x264(timing, video, scope, threads),
         Codec::Av1 => configure_svt_av1(timing, video.max_kbps, scope, threads),
     };
     args.extend(args!["-preset", settings.preset, "-crf", settings.crf, "-fps_mode", "vfr"]);
@@ -44,11 +44,18 @@ pub(super) fn encode_video(
     args
 }
 
-fn configure_x264(timing: &Timing, max_kbps: Option<u32>, scope: Scope, threads: u32) -> Args {
+fn configure_x264(timing: &Timing, video: &VideoRendition, scope: Scope, threads: u32) -> Args {
+    let max_kbps = video.max_kbps;
     let rate = timing.encoder_rate();
     // With `stitchable`, all chunks have the same parameter sets.
     let mut params =
         format!("stitchable=1:cpu-independent=1:fps={}/{}", rate.numer(), rate.denom());
+    // Trellis quantization saves a tenth of the bytes at equal VMAF for little CPU time
+    // (`docs/reference/benchmarks.md`). Slower presets already have it, and `slow` at a higher
+    // level, while faster ones are chosen for their speed alone.
+    if video.settings.preset == "veryfast" {
+        params += ":trellis=1";
+    }
     if timing.is_constant {
         params += ":force-cfr=1";
     }

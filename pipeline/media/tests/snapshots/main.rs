@@ -34,6 +34,9 @@ use render::{render_command, render_plan, render_text_file};
 const RECIPES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../recipes");
 const HD: &str = "720p.mp4";
 const MULTILINGUAL: &str = "multilingual.mkv";
+// The fastest preset comes first.
+const H264_PRESETS: &[&str] =
+    &["ultrafast", "superfast", "veryfast", "faster", "fast", "medium", "slow"];
 
 /// A probed input, with the renditions that a recipe asks for.
 struct Job {
@@ -166,6 +169,23 @@ fn commands_of_chunks() {
     for (input, recipe_name, tasks) in cases {
         let text = Job::new(input, recipe_name).render_tasks(tasks, &[]);
         assert_snapshot!(format!("chunks-{input}-{recipe_name}"), text);
+    }
+}
+
+/// Plans one MP4 whose encoder has these settings.
+fn plan_with_encoder(settings: &str) -> Job {
+    let output = format!("{{name: a.mp4, kind: transcode, video: {{{settings}}}}}");
+    let yaml = format!("{{summary: s, outputs: [{output}]}}");
+    Job::from_recipe(HD, &Recipe::parse("own", "own.yaml", &yaml).unwrap())
+}
+
+#[test]
+fn only_the_default_preset_gets_another_trellis_level() {
+    for preset in H264_PRESETS {
+        let job = plan_with_encoder(&format!("preset: {preset}"));
+        for command in [job.render_unchunked(&[]), job.render_tasks(&["video-00001"], &[])] {
+            assert_eq!(command.contains("trellis"), *preset == "veryfast", "{command}");
+        }
     }
 }
 

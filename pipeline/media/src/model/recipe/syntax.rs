@@ -281,7 +281,7 @@ const X264: EncoderOptions = EncoderOptions {
     presets: &["ultrafast", "superfast", "veryfast", "faster", "fast", "medium", "slow"],
     default_preset: "veryfast",
     crfs: 0..=51,
-    default_crf: 23,
+    default_crf: 24,
 };
 
 const SVT_AV1: EncoderOptions = EncoderOptions {

@@ -103,7 +103,7 @@ fn missing_settings_get_their_defaults() {
         codec: Codec::H264,
         effect: Effect::None,
         preset: "veryfast".into(),
-        crf: 23,
+        crf: 24,
         threads: 2,
     };
     let audio = Some(AudioSettings { bitrate_kbps: 128 });
