@@ -1,7 +1,7 @@
 //! Estimates CPU time, which scheduling and autoscaling need before any task has run.
 
 use crate::model::recipe::Codec;
-use crate::model::renditions::Renditions;
+use crate::model::renditions::{Renditions, VideoRendition};
 use crate::model::source::Source;
 
 /// The time that each task spends on starting ffmpeg and on requests to S3.
@@ -16,6 +16,29 @@ const AV1_PIXELS_PER_S: f64 = 8e6;
 const AUDIO_SECONDS_PER_S: f64 = 35.0;
 /// This is a guess for a simple function. A model can take a hundred times as long.
 const FUNCTION_PIXELS_PER_S: f64 = 50e6;
+
+// These are the CPU times of the presets as multiples of the default's. They were measured on real
+// footage of about 360p, with x264 0.164 and SVT-AV1 1.4.
+const H264_PRESET_FACTORS: &[(&str, f64)] = &[
+    ("ultrafast", 0.3),
+    ("superfast", 0.5),
+    ("veryfast", 1.0),
+    ("faster", 1.5),
+    ("fast", 2.1),
+    ("medium", 2.8),
+    ("slow", 4.1),
+];
+const AV1_PRESET_FACTORS: &[(&str, f64)] = &[
+    ("4", 5.5),
+    ("5", 2.9),
+    ("6", 1.3),
+    ("7", 1.0),
+    ("8", 0.76),
+    ("9", 0.48),
+    ("10", 0.36),
+    ("11", 0.23),
+    ("12", 0.15),
+];
 
 /// The CPU seconds that transcoding a source takes, without [`TASK_OVERHEAD_S`].
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -44,16 +67,20 @@ fn estimate_video_s(source: &Source, renditions: &Renditions) -> f64 {
     }
 
     let decode_frame_s = track.size.pixels() as f64 / DECODED_PIXELS_PER_S;
-    let encode_frame_s: f64 = renditions
-        .videos
-        .iter()
-        .map(|video| match video.settings.codec {
-            Codec::H264 => video.size.pixels() as f64 / H264_PIXELS_PER_S,
-            Codec::Av1 => video.size.pixels() as f64 / AV1_PIXELS_PER_S,
-        })
-        .sum();
+    let encode_frame_s: f64 = renditions.videos.iter().map(estimate_encode_frame_s).sum();
     let function_pixels: u64 =
         renditions.functions.iter().map(|function| function.size(track).pixels()).sum();
     let function_frame_s = function_pixels as f64 / FUNCTION_PIXELS_PER_S;
     track.timing.frames as f64 * (decode_frame_s + encode_frame_s + function_frame_s)
+}
+
+fn estimate_encode_frame_s(video: &VideoRendition) -> f64 {
+    let (default_pixels_per_s, factors) = match video.settings.codec {
+        Codec::H264 => (H264_PIXELS_PER_S, H264_PRESET_FACTORS),
+        Codec::Av1 => (AV1_PIXELS_PER_S, AV1_PRESET_FACTORS),
+    };
+    let entry = factors.iter().find(|(preset, _)| *preset == video.settings.preset);
+    let factor = entry.map_or(1.0, |(_, factor)| *factor);
+
+    factor * video.size.pixels() as f64 / default_pixels_per_s
 }

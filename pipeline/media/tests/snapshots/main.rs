@@ -37,6 +37,7 @@ const MULTILINGUAL: &str = "multilingual.mkv";
 // The fastest preset comes first.
 const H264_PRESETS: &[&str] =
     &["ultrafast", "superfast", "veryfast", "faster", "fast", "medium", "slow"];
+const AV1_PRESETS: &[&str] = &["12", "11", "10", "9", "8", "7", "6", "5", "4"];
 
 /// A probed input, with the renditions that a recipe asks for.
 struct Job {
@@ -186,6 +187,18 @@ fn only_the_default_preset_gets_another_trellis_level() {
         for command in [job.render_unchunked(&[]), job.render_tasks(&["video-00001"], &[])] {
             assert_eq!(command.contains("trellis"), *preset == "veryfast", "{command}");
         }
+    }
+}
+
+#[test]
+fn a_slower_preset_has_a_higher_cost() {
+    for (codec, presets) in [("h264", H264_PRESETS), ("av1", AV1_PRESETS)] {
+        let estimate_cost_s = |preset: &&str| -> f64 {
+            let job = plan_with_encoder(&format!("codec: {codec}, preset: {preset}"));
+            job.plan().tasks.iter().map(|task| task.cost_s).sum()
+        };
+        let costs_s: Vec<f64> = presets.iter().map(estimate_cost_s).collect();
+        assert!(costs_s.is_sorted_by(|faster, slower| faster < slower), "{codec}: {costs_s:?}");
     }
 }
 
