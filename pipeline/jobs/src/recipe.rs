@@ -172,8 +172,8 @@ mod tests {
     #[test]
     fn every_recipe_that_ships_is_valid() {
         let names = list_names(Path::new(SHIPPED)).unwrap();
-        let expected = "360p audio av1 captions contact-sheet edges grayscale hls hls-av1 preview \
-                        thumbnails web";
+        let expected = "360p audio av1 captions contact-sheet edges grayscale hls hls-av1 \
+                        hls-popular preview thumbnails web";
         assert_eq!(names.join(" "), expected);
 
         for name in names {

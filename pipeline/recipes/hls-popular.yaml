@@ -1,0 +1,10 @@
+# Works like `hls`, but spends about twice the CPU time on smaller files of the same quality. That
+# pays for videos that are watched often.
+summary: Streaming (HLS, for popular videos)
+outputs:
+  - name: hls.m3u8
+    kind: hls
+    heights: [1080, 720, 480, 360]
+    video: {preset: medium, crf: 26}
+  - {name: poster.jpg, kind: poster, height: 720}
+  - {name: contact-sheet.jpg, kind: contact_sheet}
