@@ -2,6 +2,7 @@
 
 import hashlib
 import json
+import math
 import os
 import shutil
 import statistics
@@ -41,6 +42,18 @@ def spread(times_ms: list[float]) -> str:
 
 def minutes(duration_s: float) -> str:
     return f"{duration_s / 60:.3g} min"
+
+
+def interpolate_bytes(points: list[tuple[int, float]], score: float) -> float:
+    """Estimates the size at a quality score, from the two nearest pairs of size and score.
+
+    Over a short range, a score is about linear in the logarithm of the size.
+    """
+    nearest = sorted(points, key=lambda point: abs(point[1] - score))[:2]
+    scores = [point_score for _, point_score in nearest]
+    logarithms = [math.log(size) for size, _ in nearest]
+    line = statistics.linear_regression(scores, logarithms)
+    return math.exp(line.intercept + line.slope * score)
 
 
 def until(what: str, find: Callable[[], T], limit_s: float, every_s: float = 0.1) -> T:

@@ -3,7 +3,6 @@
 import difflib
 import itertools
 import json
-import math
 import os
 import re
 import statistics
@@ -15,7 +14,7 @@ from pathlib import Path
 
 import inputs
 import tasks
-from common import HERE, SAMPLES, cached, digest, note, row, table
+from common import HERE, SAMPLES, cached, digest, interpolate_bytes, note, row, table
 from region import Region
 
 MODEL = "openai/whisper-tiny"
@@ -159,11 +158,6 @@ def av1() -> None:
     table("clip", "SSIM", "AV1", "H.264 at that SSIM", "difference")
     for name in CLIPS:
         (size, ssim), *h264 = encode(SAMPLES / name)
-        # In dB, SSIM is about linear in the logarithm of the size.
-        nearest = sorted(h264, key=lambda point: abs(point[1] - ssim))[:2]
-        line = statistics.linear_regression(
-            *zip(*((db, math.log(n)) for n, db in nearest), strict=True)
-        )
-        equal = math.exp(line.intercept + line.slope * ssim)
+        equal = interpolate_bytes(h264, ssim)
         sizes = (f"{count / 1000:.0f} kB" for count in (size, equal))
         row(name, f"{1 - 10 ** (-ssim / 10):.4f}", *sizes, f"{size / equal - 1:+.0%}")
