@@ -10,6 +10,8 @@ const RETRY_STEP_MS = 1000;
 const HLS_RETRY_MS = 5000;
 /** A playlist that grows is loaded again after this time, or half of it if nothing was new. */
 const PLAYLIST_RELOAD_S = 2;
+/** The entry of generated captions in a master playlist. `CaptionsTrack` already shows them. */
+const GENERATED_CAPTIONS = /^#EXT-X-MEDIA:.*public\.machine-generated.*\n/m;
 
 /** Only Safari plays HLS itself. Some other browsers claim that they can, and then fail. */
 const isSafari = navigator.vendor.startsWith("Apple");
@@ -132,7 +134,8 @@ function createHlsPlayer(HlsPlayer: typeof Hls, isLive: boolean, options: Option
   class PlaylistLoader extends HlsPlayer.DefaultConfig.loader {
     override load(...[context, config, callbacks]: Parameters<Loader<LoaderContext>["load"]>) {
       const onSuccess: typeof callbacks.onSuccess = (response, ...rest) => {
-        const text = String(response.data);
+        const text = String(response.data).replace(GENERATED_CAPTIONS, "");
+        response.data = text;
         if (!text.includes("#EXT-X-ENDLIST")) {
           response.data = text.replace(/(?<=#EXT-X-TARGETDURATION:)\d+/, String(PLAYLIST_RELOAD_S));
         }

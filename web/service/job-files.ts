@@ -18,7 +18,7 @@ import { readTrace } from "./traces.ts";
 const PLAYBACK_URL_SECONDS = 3600;
 const DOWNLOAD_URL_SECONDS = 5 * 60;
 
-const TEXT_FILE_NAME = /\.(m3u8|vtt)$/;
+const TEXT_FILE_NAME = /\.(m3u8|mpd|vtt)$/;
 /** Workers write these files, and the service has little memory. A day of video needs 2 MB. */
 const MAX_TEXT_BYTES = 4e6;
 
@@ -33,6 +33,7 @@ const CONTENT_TYPES = new Map([
   [".jpg", "image/jpeg"],
   [".jpeg", "image/jpeg"],
   [".m3u8", "application/vnd.apple.mpegurl"],
+  [".mpd", "application/dash+xml"],
   [".vtt", "text/vtt"],
   [".jsonl", "application/x-ndjson"],
 ]);

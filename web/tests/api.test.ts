@@ -283,6 +283,11 @@ test("a playlist names its files relative to itself, and only its media come fro
     /URI="hls-360p\.m4s"/,
   );
   assert.equal(await fetchStatus("GET", `${path}hls-360p.m4s`), 303);
+  const dash = await fetch(`${harness.url}${path}hls.mpd`, {
+    headers: { cookie },
+    redirect: "error",
+  });
+  assert.equal(dash.headers.get("content-type"), "application/dash+xml");
 
   const download = await fetch((await request("GET", `${path}hls.m3u8?download`)).body);
   assert.match(download.headers.get("content-disposition") ?? "", /^attachment/);

@@ -110,6 +110,8 @@ test("a long preview begins at its start, stays paused in HLS, and has its track
   assert.ok(Math.abs((await readPosition(card)) - before) < 0.2);
 
   await card.getByLabel("Subtitles").selectOption("Dansk");
+  const subtitles = await card.getByLabel("Subtitles").getByRole("option").allTextContents();
+  assert.deepEqual(subtitles, ["Off", "Dansk"]);
   await evaluateOnVideo(card, (video) => video.play());
   const readActiveCue = () =>
     evaluateOnVideo(card, ({ textTracks }) => {

@@ -40,6 +40,22 @@ def test_the_video_is_published_before_the_captions(sim: Simulation) -> None:
     assert result["reason"] == CUT_OFF["message"]
 
 
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_an_output_that_the_captions_rewrite_gets_its_new_hash(
+    sim: Simulation, is_cancelled: bool
+) -> None:
+    del sim.outcomes["speech-1"]
+    sim.outcomes["join"] = KEEPS_RUNNING
+    sim.run_until(lambda: "join" in sim.started_tasks)
+    if is_cancelled:
+        sim.store.objects[keys.cancel(JOB)] = b"{}"
+        sim.run_for(10)
+
+    outputs = [OUTPUT | {"sha256": "1" * 64}, *CAPTIONS]
+    sim.outcomes["join"] = build_success(finished=Finished(outputs=outputs, warnings=[]))
+    assert sim.run_to_end()["outputs"] == outputs
+
+
 @pytest.mark.parametrize("state", ["failed", "crashed", "exhausted", "broken", "cancelled"])
 def test_no_end_of_the_captions_costs_the_video(sim: Simulation, state: TaskState) -> None:
     sim.outcomes["speech-1"] = build_failure(state, "why")

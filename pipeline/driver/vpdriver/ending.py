@@ -31,7 +31,9 @@ class Ending:
         warnings = early_result["warnings"] + self._list_caption_warnings()
 
         captions = self.finished["outputs"] if self.finished else []
-        outputs = early_result["outputs"] + captions
+        # The captions replace the manifests that they are added to.
+        outputs_by_name = {output["name"]: output for output in early_result["outputs"] + captions}
+        outputs = list(outputs_by_name.values())
         return Ending.from_finished({**early_result, "outputs": outputs, "warnings": warnings})
 
     def _list_caption_warnings(self) -> list[JobWarning]:

@@ -147,9 +147,11 @@ class Job:
     def apply_outcome(self, task_name: str, outcome: Outcome, now: float) -> None:
         """Updates the job after a task of the current stage is done or has seen a cancellation."""
         finished = outcome.get("finished")
-        # Once a batch's job has delivered its outputs, it is too late to cancel it.
-        has_delivered = self.is_batch and finished is not None and not outcome["stages"]
-        if self.is_halted and not has_delivered:
+        # It is too late to cancel a job that has replaced files which others can see: those of a
+        # batch's destination, or the manifests to which it has added captions.
+        is_last_task = finished is not None and not outcome["stages"]
+        is_too_late = is_last_task and (self.is_batch or self.early_result is not None)
+        if self.is_halted and not is_too_late:
             return
 
         if outcome["state"] == "cancelled":

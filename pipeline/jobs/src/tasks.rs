@@ -181,9 +181,11 @@ impl Finished {
         (!messages.is_empty()).then(|| messages.join(" "))
     }
 
-    /// Adds the outputs and the warnings of a later stage.
+    /// Adds the outputs and the warnings of a later stage. An output that it has written again,
+    /// such as a master playlist, replaces the earlier one.
     #[must_use]
-    pub fn merge(self, later: Self) -> Self {
+    pub fn merge(mut self, later: Self) -> Self {
+        self.outputs.retain(|output| later.outputs.iter().all(|new| new.name != output.name));
         Self {
             warnings: [self.warnings, later.warnings].concat(),
             tracks: [self.tracks, later.tracks].concat(),

@@ -226,13 +226,16 @@ async fn each_file_is_delivered_once_and_playlists_come_last() {
     }
 
     let written = spy.written.lock().unwrap().clone();
-    assert!(written.is_sorted_by_key(|name| name.ends_with(".m3u8")), "{written:?}");
-    assert_eq!(written[6..], ["hls.m3u8"]);
+    assert!(written[..6].is_sorted_by_key(|name| name.ends_with(".m3u8")), "{written:?}");
+    let mut manifests = written[6..].to_vec();
+    manifests.sort();
+    assert_eq!(manifests, ["hls.m3u8", "hls.mpd"]);
     assert_eq!(library.list_delivered().await.len(), written.len());
     assert_eq!(library.client.list("results", "results/").await.unwrap(), []);
 
     for (name, content_type) in [
         ("hls.m3u8", "application/vnd.apple.mpegurl"),
+        ("hls.mpd", "application/dash+xml"),
         ("hls-90p.m4s", "video/mp4"),
         ("poster.jpg", "image/jpeg"),
     ] {

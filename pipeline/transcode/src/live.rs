@@ -96,7 +96,8 @@ impl Transcoder {
             spec: JobSpec { recipe, limits, source: Some(source) },
         };
 
-        let master_playlist = hls::write_live_master(&renditions);
+        // Only decoding reveals closed captions, so a task that meets them writes this again.
+        let master_playlist = hls::write_live_master(&renditions, false);
         self.store.write(&keys::artifact(job, hls::LIVE), master_playlist).await?;
         let plan = self.store.get_or_insert(&keys::plan(job), plan).await?;
         // The job is registered last, so that every open broadcast has a plan.

@@ -105,6 +105,7 @@ fn ensure_delivered(region: &Region, sources: &[&str]) -> anyhow::Result<()> {
         "hls-audio-1.m3u8",
         "hls-audio-1.m4s",
         "hls.m3u8",
+        "hls.mpd",
         "poster.jpg",
     ];
     let list_keys = |source| names.map(|name| format!("library/{source}/{name}"));

@@ -75,7 +75,7 @@ test("HLS plays on a card and behind a share link, and hls.js is loaded only the
     48,
   );
 
-  await findCard(page, "keynote.mkv").getByText("All 9 files").click();
+  await findCard(page, "keynote.mkv").getByText("All 10 files").click();
   await findCard(page, "keynote.mkv").getByRole("link", { name: "hls-360p.m4s" }).waitFor();
   assert.deepEqual(await findAccessibilityViolations(page), []);
 

@@ -22,6 +22,8 @@ const H264 = [
 const AAC = ["-c:a", "aac", "-aac_coder", "fast", "-b:a", "16k"];
 const FMP4_HLS = ["-f", "hls", "-hls_segment_type", "fmp4"];
 const VARIANT = '#EXT-X-STREAM-INF:BANDWIDTH=90000,CODECS="avc1.42c01e,mp4a.40.2",AUDIO="AUDIO"';
+/** The web app leaves such subtitles out of its menu, because it shows the captions itself. */
+const GENERATED = ',CHARACTERISTICS="public.machine-generated"';
 
 type Files = Record<string, Buffer>;
 
@@ -80,9 +82,11 @@ export const hlsFixture = memoize((): Fixture => {
       formatMediaTag("AUDIO", "English", "hls-en.m3u8", ",DEFAULT=YES"),
       formatMediaTag("AUDIO", "Deutsch", "hls-de.m3u8"),
       formatMediaTag("SUBTITLES", "Dansk", "hls-da.m3u8"),
+      formatMediaTag("SUBTITLES", "Generated", "hls-da.m3u8", GENERATED),
       `${VARIANT},SUBTITLES="SUBTITLES"`,
       "hls-360p.m3u8",
     ),
+    "hls.mpd": Buffer.from("<MPD/>"),
     "hls-da.m3u8": formatPlaylist(
       `#EXT-X-TARGETDURATION:${DURATION_S}`,
       `#EXTINF:${DURATION_S},`,

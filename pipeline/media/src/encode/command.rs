@@ -2,6 +2,7 @@
 
 use crate::encode::args::{Args, args};
 use crate::encode::audio_outputs::AudioOutputs;
+use crate::encode::encoders::Scope;
 use crate::encode::files::{self, FIRST_FRAME, INPUT, NEXT_FRAME, PCM, PCM_RATE};
 use crate::encode::filters::{audio, scaling, timing};
 use crate::encode::live::LiveCommand;
@@ -170,6 +171,44 @@ impl Commands<'_> {
         let mut args = inputs::open_unchunked(self.source, self.limits, file);
         args.extend(self.audio_outputs(None).measure_loudness(previous_gains));
         args.extend(self.pin_start_time());
+        args
+    }
+
+    /// Decodes a segment of the video rendition with this index from [`INPUT`], and encodes `count`
+    /// copies of its frame with the number `frame`. They begin at 0, and have the same format.
+    pub(crate) fn repeat_frame(
+        &self,
+        track: &VideoTrack,
+        index: usize,
+        frame: usize,
+        count: i64,
+        interval_ticks: i64,
+    ) -> Args {
+        let filters = [
+            format!("trim=start_frame={frame}:end_frame={}", frame + 1),
+            // Each copy would otherwise repeat the frame's part of the closed captions.
+            "sidedata=mode=delete:type=A53_CC".to_owned(),
+            format!("tpad=stop_mode=clone:stop={}", count - 1),
+            format!("settb={},setpts=N*{interval_ticks}", track.timing.clock().0),
+        ];
+        let video = &self.renditions.videos[index];
+
+        let mut args = inputs::set_threads(1);
+        args.extend(inputs::open_mp4(INPUT, "mov"));
+        args.extend(args!["-filter_complex", filters.join(",")]);
+        args.extend(encoders::encode_video(&track.timing, video, index, Scope::Chunk));
+        args
+    }
+
+    /// Encodes this many samples of silence in the format of the audio rendition with this index.
+    pub(crate) fn encode_silence(&self, index: usize, samples: i64) -> Args {
+        let rendition = &self.renditions.audios[index];
+        let track = &self.source.audio_tracks[rendition.track_index];
+        let layout = if track.channels == 1 { "mono" } else { "stereo" };
+        let silence = format!("anullsrc=r={}:cl={layout}", track.output_rate());
+
+        let mut args = args!["-filter_complex", format!("{silence},atrim=end_sample={samples}")];
+        args.extend(encoders::encode_audio(rendition, index));
         args
     }
 

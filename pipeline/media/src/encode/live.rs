@@ -121,7 +121,11 @@ impl LiveCommand<'_> {
         videos
             .map(|(index, video)| Branch {
                 label: index,
-                filters: scaling::scale(self.track, video.size, Target::Video(Effect::None)),
+                filters: scaling::scale(
+                    self.track,
+                    video.size,
+                    Target::Video(Effect::None, video.matrix),
+                ),
                 output: encoders::encode_video(&self.track.timing, video, index, Scope::Chunk),
             })
             .collect()

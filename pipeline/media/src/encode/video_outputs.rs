@@ -139,7 +139,7 @@ impl<'a> VideoOutputs<'a> {
     }
 
     fn add_video(&mut self, index: usize, video: &VideoRendition, chunk: Option<&VideoChunk>) {
-        let target = Target::Video(video.settings.effect);
+        let target = Target::Video(video.settings.effect, video.matrix);
         let mut filters = self.select_frames(video, chunk);
         if video.excerpt.is_some() {
             filters.extend_from_slice(&self.conversion);

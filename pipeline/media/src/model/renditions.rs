@@ -10,7 +10,7 @@ use crate::error::{BadVideo, bad};
 use crate::model::edits::Watermark;
 use crate::model::function::{AppliedFunction, EntryPoint};
 use crate::model::recipe::{AudioSettings, Codec, Excerpt, Kind, Recipe, VideoSettings};
-use crate::model::source::{AudioTrack, Size, Source, Timing, VideoTrack};
+use crate::model::source::{AudioTrack, Matrix, Size, Source, Timing, VideoTrack};
 use crate::model::stills::Stills;
 use crate::model::time::to_f64;
 
@@ -33,6 +33,7 @@ const MIN_ENLARGEMENT: f64 = 1.2;
 #[derive(Clone, Debug, PartialEq)]
 pub struct VideoRendition {
     pub size: Size,
+    pub matrix: Matrix,
     pub settings: VideoSettings,
     /// The part of the timeline that is encoded, in seconds, or `None` for all of it.
     pub excerpt: Option<Range<f64>>,
@@ -336,8 +337,11 @@ fn plan_mp4_video(
     excerpt: Option<Excerpt>,
     settings: &VideoSettings,
 ) -> VideoRendition {
+    let size = choose_size(track, height, settings.codec);
     VideoRendition {
-        size: choose_size(track, height, settings.codec),
+        size,
+        // A player that ignores the tags guesses the matrix from the size.
+        matrix: Matrix::guess(size),
         settings: settings.clone(),
         excerpt: excerpt.map(|excerpt| locate_excerpt(&track.timing, excerpt)),
         repeats_frames: excerpt.is_some() && track.timing.has_long_frames(),
@@ -361,6 +365,8 @@ fn plan_ladder(
         .into_iter()
         .map(|size| VideoRendition {
             size,
+            // With one matrix for the ladder, colours do not change when a player switches.
+            matrix: Matrix::guess(track.size),
             settings: settings.clone(),
             excerpt: None,
             repeats_frames: false,

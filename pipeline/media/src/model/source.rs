@@ -18,6 +18,9 @@ const DEFAULT_TIMESCALE: i64 = 90_000;
 const MIN_RATE_FOR_B_FRAMES: f64 = 5.0;
 /// Video with a longer frame gets no B-frames either, because Firefox would drop frames.
 const LONG_FRAME_S: f64 = 1.0;
+/// Nor does video with up to this many frames. Their delay makes hls.js seek to the first frame,
+/// and with so few frames that seek can hang.
+const FEW_FRAMES: u64 = 15;
 /// The encoder never receives a higher frame rate, because that would raise the H.264 level.
 const MAX_ENCODER_RATE: i64 = 240;
 /// Outputs are limited to 4K by default, because players refuse larger H.264.
@@ -259,7 +262,9 @@ impl Timing {
     }
 
     pub fn allows_b_frames(&self) -> bool {
-        to_f64(self.rate) >= MIN_RATE_FOR_B_FRAMES && !self.has_long_frames()
+        // A broadcast has 0 frames until it ends.
+        let has_few_frames = (1..=FEW_FRAMES).contains(&self.frames);
+        to_f64(self.rate) >= MIN_RATE_FOR_B_FRAMES && !self.has_long_frames() && !has_few_frames
     }
 
     /// Returns whether a frame stays on screen for more than a second, as in a slide show.
@@ -426,6 +431,11 @@ impl Label {
     /// Returns the track's language if ISO 639 defines its code.
     pub(crate) fn known_language(&self) -> Option<Language> {
         find_language(self.language.as_deref()?)
+    }
+
+    /// Returns the language as a tag of RFC 5646, which demands the shortest code.
+    pub(crate) fn language_tag(&self) -> Option<&'static str> {
+        self.known_language().map(|language| language.to_639_1().unwrap_or(language.to_639_3()))
     }
 }
 

@@ -14,8 +14,11 @@ use crate::model::source::Source;
 use crate::model::stills::{Purpose, Stills};
 use crate::model::task::{Extent, RenditionId};
 use crate::model::warning::Warning;
+use crate::package::dash;
 use crate::package::file::File;
 use crate::package::hls::vod;
+use crate::package::padding::Padding;
+use crate::package::presentation::{Audio, MediaFile, Presentation, SegmentSize, Variant};
 use crate::package::progressive::ProgressiveMp4;
 use crate::package::report::{Report, Still};
 use crate::package::text::{self, SubtitleTrack};
@@ -28,6 +31,8 @@ pub struct Assembly {
     pub files: Vec<File>,
     pub sheets: Vec<Sheets>,
     pub speech: Option<Speech>,
+    /// The HLS outputs, whose manifests are written again when there are captions.
+    pub presentations: Vec<Presentation>,
     /// The number of video frames, which is 0 if the outputs only have audio.
     pub frames: u64,
     pub warnings: Vec<Warning>,
@@ -60,13 +65,15 @@ pub fn assemble(
     source: &Source,
     renditions: &Renditions,
     reports: &[Report],
+    paddings: &[Padding],
 ) -> Result<Assembly, BadVideo> {
     let boundaries: Vec<_> = reports.iter().flat_map(|report| &report.boundaries).collect();
     for pair in boundaries.windows(2) {
         pair[0].check(pair[1])?;
     }
 
-    let mut assembler = Assembler { source, renditions, reports, assembly: Assembly::default() };
+    let mut assembler =
+        Assembler { source, renditions, reports, paddings, assembly: Assembly::default() };
     for (name, package) in &renditions.packages {
         assembler.add_output(name, package)?;
     }
@@ -82,6 +89,7 @@ struct Assembler<'a> {
     source: &'a Source,
     renditions: &'a Renditions,
     reports: &'a [Report],
+    paddings: &'a [Padding],
     assembly: Assembly,
 }
 
@@ -137,78 +145,104 @@ impl<'a> Assembler<'a> {
     }
 
     fn add_hls(&mut self, name: &str, videos: &[usize], audios: &[usize]) -> Result<(), BadVideo> {
-        let prefix = name.trim_end_matches(".m3u8");
-        let presentation = vod::Presentation {
-            source: self.source,
-            variants: self.add_hls_variants(prefix, videos)?,
-            audios: self.add_hls_audios(prefix, audios)?,
-            subtitles: self.add_hls_subtitles(prefix),
+        let stem = name.trim_end_matches(".m3u8");
+        let keeps_closed_captions = videos
+            .iter()
+            .any(|&index| self.renditions.keeps_closed_captions(&self.renditions.videos[index]));
+        let mut presentation = Presentation {
+            stem: stem.to_owned(),
+            frame_rate: self.source.video_track.as_ref().map(|track| track.timing.rate),
+            has_closed_captions: keeps_closed_captions
+                && self.reports.iter().any(|report| report.has_closed_captions),
+            variants: Vec::new(),
+            audios: Vec::new(),
+            subtitles: Vec::new(),
         };
+        for &index in videos {
+            presentation.variants.extend(self.add_hls_variant(name, stem, index)?);
+        }
+        for &index in audios {
+            let audio_stem = format!("{stem}-audio-{}", presentation.audios.len() + 1);
+            presentation.audios.extend(self.add_hls_audio(name, audio_stem, index)?);
+        }
+        for SubtitleTrack { label, cues } in self.merge_subtitles() {
+            let file_name = presentation.add_subtitles(label.clone(), false);
+            self.add_webvtt(file_name, &vod::write_timestamp_map(), &cues);
+        }
 
         let chapters = self.list_chapters();
         if !chapters.is_empty() {
-            self.add_webvtt(format!("{prefix}-chapters.vtt"), "", &chapters);
+            self.add_webvtt(format!("{stem}-chapters.vtt"), "", &chapters);
         }
-        self.assembly.files.extend(presentation.write_playlists(name));
+
+        let files = &mut self.assembly.files;
+        files.extend(vod::write_media_playlists(&presentation));
+        for subtitles in &presentation.subtitles {
+            files.push(vod::write_subtitle_playlist(subtitles, presentation.end_s()));
+        }
+        files.extend([dash::write_manifest(&presentation), vod::write_master(&presentation)]);
+        self.assembly.presentations.push(presentation);
         Ok(())
     }
 
-    fn add_hls_variants(
+    fn add_hls_variant(
         &mut self,
-        prefix: &str,
-        indexes: &[usize],
-    ) -> Result<Vec<vod::Variant>, BadVideo> {
-        let mut variants = Vec::new();
-        for &index in indexes {
-            let Some(video) = self.join_video(index)? else { continue };
-            let Some(codec) = codec_name(&video.track.description) else {
-                return bad("The encoder has not described its video.");
-            };
+        output_name: &str,
+        stem: &str,
+        index: usize,
+    ) -> Result<Option<Variant>, BadVideo> {
+        let Some(mut video) = self.join_video(index)? else { return Ok(None) };
+        let Some(codec_name) = codec_name(&video.track.description) else {
+            return bad("The encoder has not described its video.");
+        };
+        self.pad(&mut video, output_name, RenditionId::Video(index));
 
-            let VideoRendition { size, settings, .. } = &self.renditions.videos[index];
-            let infix = if settings.codec == Codec::Av1 { "-av1" } else { "" };
-            let media = self.add_hls_media(format!("{prefix}{infix}-{}p", size.lines()), &video);
-            variants.push(vod::Variant { media, size: *size, codec });
-        }
-        Ok(variants)
+        let VideoRendition { size, settings, .. } = &self.renditions.videos[index];
+        let infix = if settings.codec == Codec::Av1 { "-av1" } else { "" };
+        let media = self.add_hls_media(format!("{stem}{infix}-{}p", size.lines()), &video);
+        Ok(Some(Variant { media, size: *size, codec: settings.codec, codec_name }))
     }
 
-    fn add_hls_audios(
+    fn add_hls_audio(
         &mut self,
-        prefix: &str,
-        indexes: &[usize],
-    ) -> Result<Vec<vod::Audio<'a>>, BadVideo> {
-        let mut audios = Vec::new();
-        for &index in indexes {
-            let Some(audio) = self.join(RenditionId::Audio(index))? else { continue };
-            let media = self.add_hls_media(format!("{prefix}-audio-{}", audios.len() + 1), &audio);
-            let track = &self.source.audio_tracks[self.renditions.audios[index].track_index];
-            audios.push(vod::Audio { media, track });
-        }
-        Ok(audios)
+        output_name: &str,
+        stem: String,
+        index: usize,
+    ) -> Result<Option<Audio>, BadVideo> {
+        let Some(mut audio) = self.join(RenditionId::Audio(index))? else { return Ok(None) };
+        self.pad(&mut audio, output_name, RenditionId::Audio(index));
+
+        let media = self.add_hls_media(stem, &audio);
+        let track = &self.source.audio_tracks[self.renditions.audios[index].track_index];
+        Ok(Some(Audio { media, label: track.label.clone(), channels: track.channels.min(2) }))
     }
 
-    fn add_hls_subtitles(&mut self, prefix: &str) -> Vec<vod::Subtitles<'a>> {
-        let mut subtitles = Vec::new();
-        for SubtitleTrack { label, cues } in self.merge_subtitles() {
-            let stem = format!("{prefix}-subtitles-{}", subtitles.len() + 1);
-            self.add_webvtt(format!("{stem}.vtt"), &vod::write_timestamp_map(), &cues);
-            subtitles.push(vod::Subtitles { stem, label });
+    /// Adds the segments that fill the gaps of a rendition in this output.
+    fn pad(&self, track: &mut SegmentedTrack<'a>, output_name: &str, rendition: RenditionId) {
+        for padding in self.paddings {
+            if padding.output_name == output_name && padding.rendition == rendition {
+                track.segments.extend(&padding.segments);
+            }
         }
-        subtitles
+        track.segments.sort_by_key(|segment| segment.dts);
     }
 
-    /// Adds the file that has all segments of a rendition, and describes it for its playlist.
-    fn add_hls_media(&mut self, stem: String, rendition: &SegmentedTrack) -> vod::MediaFile {
-        let file = rendition.to_fragmented_mp4(&format!("{stem}.m4s"));
-        let init_bytes = file.header.len() as u64;
-        self.assembly.files.push(file);
-
-        let segments = rendition.segments.iter().map(|segment| vod::SegmentSize {
-            duration_s: segment.duration() as f64 / f64::from(rendition.track.timescale),
+    /// Adds the file that has all segments of a rendition, and describes it for the manifests.
+    fn add_hls_media(&mut self, stem: String, rendition: &SegmentedTrack) -> MediaFile {
+        let segments = rendition.segments.iter().map(|segment| SegmentSize {
+            duration_ticks: segment.duration(),
             bytes: segment.bytes(),
         });
-        vod::MediaFile { stem, init_bytes, segments: segments.collect() }
+        let file = rendition.to_fragmented_mp4(&format!("{stem}.m4s"));
+        let media = MediaFile {
+            stem,
+            timescale: rendition.track.timescale,
+            start_ticks: rendition.span().start,
+            init_bytes: file.header.len() as u64,
+            segments: segments.collect(),
+        };
+        self.assembly.files.push(file);
+        media
     }
 
     fn add_sheets(&mut self, name: &str, series: usize) -> Result<(), BadVideo> {

@@ -8,7 +8,12 @@ use serde::{Deserialize, Serialize};
 use crate::container::ReadAt;
 use crate::encode::files::PCM_RATE;
 use crate::model::cue::Cue;
-use crate::package::text;
+use crate::model::language::normalize_language_tag;
+use crate::model::source::Label;
+use crate::package::file::File;
+use crate::package::hls::vod;
+use crate::package::presentation::Presentation;
+use crate::package::{dash, text};
 
 const SAMPLE_BYTES: u64 = 2;
 const BYTES_PER_S: u64 = PCM_RATE * SAMPLE_BYTES;
@@ -156,6 +161,27 @@ fn measure_width(words: &[Word]) -> usize {
 /// Writes the captions file. `language` is Whisper's code, which mostly follows ISO 639-1.
 pub fn write_webvtt(language: &str, cues: &[Cue]) -> Vec<u8> {
     text::write_webvtt(&format!("Kind: captions\nLanguage: {language}\n"), cues).into_bytes()
+}
+
+/// Adds the captions to an HLS output as its last subtitle track. Returns the new files, followed
+/// by the manifests, which replace those without the captions.
+pub fn add_subtitle_track(
+    mut presentation: Presentation,
+    language: &str,
+    cues: &[Cue],
+) -> Vec<File> {
+    let mut label = Label { language: normalize_language_tag(language), ..Label::default() };
+    let language_name = label.known_language().map_or("Captions", |language| language.to_name());
+    label.title = Some(format!("{language_name} (automatic)"));
+
+    let file_name = presentation.add_subtitles(label, true);
+    let webvtt = text::write_webvtt(&vod::write_timestamp_map(), cues);
+    let mut files = vec![File::from_bytes(file_name, webvtt.into_bytes())];
+    if let Some(subtitles) = presentation.subtitles.last() {
+        files.push(vod::write_subtitle_playlist(subtitles, presentation.end_s()));
+    }
+    files.extend([dash::write_manifest(&presentation), vod::write_master(&presentation)]);
+    files
 }
 
 #[cfg(test)]

@@ -67,11 +67,11 @@ pub struct Collector<'a> {
 }
 
 /// What the encoder has written for one rendition, with times on the timeline.
-struct EncoderOutput {
+pub(super) struct EncoderOutput {
     rendition: RenditionId,
     file: String,
-    description: Vec<u8>,
-    samples: Vec<Sample>,
+    pub description: Vec<u8>,
+    pub samples: Vec<Sample>,
 }
 
 impl<'a> Collector<'a> {
@@ -167,6 +167,17 @@ impl<'a> Collector<'a> {
         let segment = segments::cut_live_audio(&output.samples, chunk)?;
         self.add_segments(output, &[segment], chunk.number);
         Ok((self.report, self.artifacts))
+    }
+
+    /// Describes segments that [`crate::package::padding`] has made from `output`.
+    pub(super) fn collect_padding(
+        mut self,
+        output: EncoderOutput,
+        segments: &[Vec<Sample>],
+        first_number: u64,
+    ) -> (Report, Vec<Artifact>) {
+        self.add_segments(output, segments, first_number);
+        (self.report, self.artifacts)
     }
 
     /// Reads the result of a loudness pass over a chunk, or over the entire file. It is indexed
@@ -321,7 +332,7 @@ impl<'a> Collector<'a> {
     }
 
     /// Reads the MP4 of a rendition. If the file is missing or empty, there are no samples.
-    fn read_output(&self, rendition: RenditionId) -> Result<EncoderOutput, MediaError> {
+    pub(super) fn read_output(&self, rendition: RenditionId) -> Result<EncoderOutput, MediaError> {
         let file = match rendition {
             RenditionId::Video(index) => files::video_file(index),
             RenditionId::Audio(index) => files::audio_file(index),

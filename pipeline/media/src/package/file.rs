@@ -33,6 +33,7 @@ impl File {
             Some("m4a") => "audio/mp4",
             Some("jpg" | "jpeg") => "image/jpeg",
             Some("m3u8") => "application/vnd.apple.mpegurl",
+            Some("mpd") => "application/dash+xml",
             Some("vtt") => "text/vtt",
             Some("jsonl") => "application/x-ndjson",
             _ => "application/octet-stream",

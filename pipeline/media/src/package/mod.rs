@@ -5,15 +5,19 @@
 //! for another encode.
 //!
 //! When all tasks are done, [`assemble`] joins their reports into `tracks`, and lays out each
-//! output [`mod@file`] with the help of `progressive`, [`hls`] and `text`. [`stills`] chooses the
-//! poster, and [`captions`] prepares the input and the output of speech-to-text.
+//! output [`mod@file`] with the help of `progressive`, [`hls`], `dash` and `text`. Before that,
+//! [`padding`] fills the gaps of HLS renditions. [`stills`] chooses the poster, and [`captions`]
+//! prepares the input and the output of speech-to-text.
 
 pub mod assemble;
 pub mod bitrate;
 pub mod captions;
 pub mod collect;
+mod dash;
 pub mod file;
 pub mod hls;
+pub mod padding;
+pub mod presentation;
 mod progressive;
 pub mod report;
 mod segments;

@@ -1,11 +1,14 @@
 //! Describes a rendition as an MP4 track, and joins the segments that all tasks have made for it.
 
+use std::ops::Range;
+
 use crate::container::mp4::video_configuration;
 use crate::container::mp4::write::{self, Content, Track};
 use crate::error::{BadVideo, bad};
 use crate::model::renditions::Renditions;
 use crate::model::source::{Label, Source};
 use crate::model::task::{Extent, RenditionId};
+use crate::model::time::TimeBase;
 use crate::package::file::File;
 use crate::package::report::{EncodedRendition, Report, Segment};
 
@@ -64,7 +67,8 @@ impl<'a> SegmentedTrack<'a> {
             .filter(|encoded| encoded.rendition == rendition)
             .collect();
         let Some(first) = chunks.first() else { return Ok(None) };
-        if chunks.iter().any(|chunk| find_configuration(chunk) != find_configuration(first)) {
+        let configuration = find_configuration(&first.description);
+        if chunks.iter().any(|chunk| find_configuration(&chunk.description) != configuration) {
             return bad("The format changes from one chunk to the next.");
         }
 
@@ -82,10 +86,25 @@ impl<'a> SegmentedTrack<'a> {
         self.segments.iter().map(|segment| segment.samples().count() as u64).sum()
     }
 
+    pub fn clock(&self) -> TimeBase {
+        TimeBase::per_second(self.track.timescale)
+    }
+
+    /// Returns the interval of the timeline in which the track is presented, in its ticks.
+    pub fn span(&self) -> Range<i64> {
+        let first_sample = self.segments.iter().find_map(|segment| segment.samples().next());
+        let start = first_sample.unwrap_or_default().pts();
+        start..start + self.segments.iter().map(|segment| segment.duration()).sum::<i64>()
+    }
+
     /// Lays out one file with the initialization segment and the unchanged media segments.
     pub fn to_fragmented_mp4(&self, name: &str) -> File {
-        let extents = self
-            .segments
+        self.lay_out(name, &self.segments)
+    }
+
+    /// Works like [`Self::to_fragmented_mp4`], with only these segments.
+    pub fn lay_out(&self, name: &str, segments: &[&Segment]) -> File {
+        let extents = segments
             .iter()
             .map(|segment| Extent::from_artifact(&segment.artifact, segment.bytes()))
             .collect();
@@ -95,6 +114,6 @@ impl<'a> SegmentedTrack<'a> {
 
 /// Returns the part of the sample description that all chunks must share. For video that is only
 /// the decoder configuration, because the other boxes can depend on a chunk's first frame.
-fn find_configuration(encoded: &EncodedRendition) -> &[u8] {
-    video_configuration(&encoded.description).unwrap_or(&encoded.description)
+pub(super) fn find_configuration(description: &[u8]) -> &[u8] {
+    video_configuration(description).unwrap_or(description)
 }

@@ -283,11 +283,11 @@ fn preview_playlists() {
 fn hls_playlists() {
     let job = Job::new(MULTILINGUAL, "hls");
     let report = recorded::transcode(MULTILINGUAL, "hls", &job.commands());
-    let assembly = assemble(&job.source, &job.renditions, &[report]).unwrap();
+    let assembly = assemble(&job.source, &job.renditions, &[report], &[]).unwrap();
 
     let mut text = String::new();
     for file in assembly.files {
-        if file.name.ends_with(".m3u8") || file.name.ends_with(".vtt") {
+        if !file.name.ends_with(".m4s") {
             text += &render_text_file(&file.name, &file.header);
         }
     }
@@ -301,7 +301,7 @@ fn live_playlist_and_command() {
     let renditions = live::plan_renditions(&live::recipe(), &source).unwrap();
     assert_snapshot!(
         "live-playlist",
-        render_text_file("master", &hls::write_live_master(&renditions))
+        render_text_file("master", &hls::write_live_master(&renditions, false))
     );
 
     let video_track = source.video_track.as_ref().unwrap();

@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::Write;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -19,6 +20,7 @@ use vp_media::model::renditions::Renditions;
 use vp_media::model::source::Source;
 use vp_media::model::task::{Extent, Input};
 use vp_media::package::collect::{Artifact, Collector, rename_for_attempt};
+use vp_media::package::file::File;
 use vp_media::package::report::Report;
 
 use crate::failure::Failure;
@@ -152,6 +154,17 @@ impl<'a> Attempt<'a> {
         Ok(fs::write(self.tools.scratch.path(name), bytes)?)
     }
 
+    /// Writes a file that consists of entire artifacts to [`INPUT`].
+    pub async fn fetch_input(&self, file: &File) -> Result<(), Failure> {
+        let mut input = fs::File::create(self.tools.scratch.path(INPUT))?;
+        input.write_all(&file.header)?;
+        let mut segments = self.read_artifacts(&file.extents);
+        while let Some(segment) = segments.try_next().await? {
+            input.write_all(&segment)?;
+        }
+        Ok(())
+    }
+
     /// Lets this attempt read what its ffmpeg has written, without a detour through the store.
     pub fn keep_artifacts(&self, artifacts: Vec<Artifact>) {
         let by_name = artifacts.into_iter().map(|artifact| (artifact.name.clone(), artifact));
@@ -228,7 +241,7 @@ impl<'a> Attempt<'a> {
         stored.map(drop)
     }
 
-    async fn store_artifacts(&self, artifacts: &[Artifact]) -> Result<(), Failure> {
+    pub async fn store_artifacts(&self, artifacts: &[Artifact]) -> Result<(), Failure> {
         let writes = stream::iter(artifacts).map(async |artifact| {
             let bytes = self.tools.scratch.read_artifact(artifact)?;
             self.store.write(&keys::artifact(self.job, &artifact.name), bytes).await
@@ -240,6 +253,15 @@ impl<'a> Attempt<'a> {
     pub async fn store_report(&self, report: &impl Serialize) -> Result<(), Failure> {
         self.store.write_json(&keys::report(self.job, self.name), report).await?;
         self.ensure_open().await
+    }
+
+    /// Fails with [`Failure::Cancelled`] if the job is closed, or if somebody has cancelled it.
+    pub async fn ensure_wanted(&self) -> Result<(), Failure> {
+        self.ensure_open().await?;
+        match self.store.get(&keys::cancel(self.job)).await? {
+            Some(_) => Err(Failure::Cancelled),
+            None => Ok(()),
+        }
     }
 
     /// Fails with [`Failure::Cancelled`] if the job is closed, and deletes its intermediate files.

@@ -5,10 +5,8 @@
 //! ```
 
 use std::fs;
-use std::io::Write;
 use std::ops::Range;
 
-use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
 use vp_jobs::keys;
 use vp_jobs::records::{Captions, Output};
@@ -91,17 +89,10 @@ async fn split_audio(attempt: &Attempt<'_>) -> Result<SplitReport, Failure> {
 }
 
 async fn decode_to_pcm(attempt: &Attempt<'_>, audio: &File) -> Result<fs::File, Failure> {
-    let input_path = attempt.tools.scratch.path(INPUT);
-    let mut input = fs::File::create(&input_path)?;
-    input.write_all(&audio.header)?;
-    let mut segments = attempt.read_artifacts(&audio.extents);
-    while let Some(segment) = segments.try_next().await? {
-        input.write_all(&segment)?;
-    }
-
+    attempt.fetch_input(audio).await?;
     attempt.tools.run_ffmpeg(extract_pcm()).await?;
     // Speech-to-text runs in the same directory, and must see nothing but PCM.
-    fs::remove_file(input_path)?;
+    fs::remove_file(attempt.tools.scratch.path(INPUT))?;
     Ok(attempt.tools.scratch.open_file(PCM)?)
 }
 
@@ -131,7 +122,7 @@ async fn transcribe_chunk(
     attempt.store_report(&words).await
 }
 
-/// Writes the words of all chunks as one WebVTT file.
+/// Writes the words of all chunks as one WebVTT file, and as a subtitle track of each HLS output.
 async fn join_transcripts(
     attempt: &Attempt<'_>,
     split: &SplitReport,
@@ -148,9 +139,19 @@ async fn join_transcripts(
         return Ok(finish_without_speech());
     }
 
+    // A cancelled job keeps the hashes of the manifests without captions, so they must stay too.
+    let assembled: AssembleReport = attempt.read_report(ASSEMBLE_TASK).await?;
+    attempt.ensure_wanted().await?;
+
     let file = File::from_bytes(split.output_name.clone(), captions::write_webvtt(language, &cues));
     let output = write_small_file(attempt, &file).await?;
-    let outputs = vec![Output { language: Some(language.to_owned()), ..output }];
+    let mut outputs = vec![Output { language: Some(language.to_owned()), ..output }];
+    for presentation in assembled.presentations {
+        for file in captions::add_subtitle_track(presentation, language, &cues) {
+            outputs.push(write_small_file(attempt, &file).await?);
+        }
+    }
+
     let finished = Finished { outputs, ..Finished::default() };
     Ok(Outcome { finished: Some(finished), ..Outcome::default() })
 }

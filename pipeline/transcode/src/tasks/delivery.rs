@@ -28,7 +28,8 @@ enum Phase {
     /// The WebVTT file of thumbnails refers to images.
     WebVtt,
     MediaPlaylists,
-    MasterPlaylists,
+    /// These are the master playlists of HLS and the manifests of DASH.
+    Manifests,
 }
 
 /// Delivers the outputs if `outcome` finishes a job with a destination. Returns what the driver
@@ -115,10 +116,7 @@ async fn deliver(
 
 /// Fails if the job is closed or cancelled, or if its source was replaced or deleted.
 async fn ensure_current(attempt: &Attempt<'_>) -> Result<(), Failure> {
-    attempt.ensure_open().await?;
-    if attempt.store.get(&keys::cancel(attempt.job)).await?.is_some() {
-        return Err(Failure::Cancelled);
-    }
+    attempt.ensure_wanted().await?;
     UploadReader::new(attempt.store, &attempt.plan.upload()?.object).read(0..1).await?;
     Ok(())
 }
@@ -126,7 +124,8 @@ async fn ensure_current(attempt: &Attempt<'_>) -> Result<(), Failure> {
 fn choose_phase(attempt: &Attempt<'_>, file_name: &str) -> Phase {
     let is_named_in_recipe = attempt.plan.outputs.iter().any(|output| output.name == file_name);
     match file_name.rsplit('.').next() {
-        Some("m3u8") if is_named_in_recipe => Phase::MasterPlaylists,
+        Some("m3u8") if is_named_in_recipe => Phase::Manifests,
+        Some("mpd") => Phase::Manifests,
         Some("m3u8") => Phase::MediaPlaylists,
         Some("vtt") => Phase::WebVtt,
         _ => Phase::Media,

@@ -15,6 +15,7 @@ use vp_media::model::task::{AudioChunk, LOUDNESS_PASSES, VideoChunk};
 use vp_media::model::time::to_f64;
 use vp_media::package::bitrate::{MAX_CORRECTIONS, lower_caps};
 use vp_media::package::collect::{Artifact, Collected};
+use vp_media::package::hls;
 use vp_media::package::report::{BoundaryFrames, Report};
 use vp_media::probe::list_frame_times;
 
@@ -48,6 +49,11 @@ pub async fn encode_video_chunk(attempt: &Attempt<'_>, chunk: &VideoChunk) -> Re
     let (report, artifacts) = enforce_bitrates(&commands, list_passes, run, collect).await?;
     let report = Report { has_closed_captions: exit.has_closed_captions, ..report };
     let boundaries = report.boundaries.clone();
+    if report.has_closed_captions
+        && let Some(master) = hls::write_preview_master(source, &renditions, true)
+    {
+        attempt.store.write(&keys::artifact(attempt.job, hls::PREVIEW), master).await?;
+    }
     attempt.store_video_results(&renditions, report, artifacts).await?;
 
     // The report is stored first, so that the later one of two neighbours always sees the other.

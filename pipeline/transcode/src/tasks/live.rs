@@ -15,7 +15,7 @@ use vp_media::model::losses::{Loss, Losses};
 use vp_media::model::renditions::Renditions;
 use vp_media::model::source::Source;
 use vp_media::package::collect::{Artifact, Collector};
-use vp_media::package::hls::LIVE_PREFIX;
+use vp_media::package::hls::{LIVE, LIVE_PREFIX, write_live_master};
 use vp_media::package::report::Report;
 
 use super::attempt::Attempt;
@@ -66,7 +66,17 @@ pub async fn encode_chunk(
         report.losses = Losses::default();
         report.losses.add(Loss::EmptySegments, 1);
     }
+    if report.has_closed_captions {
+        declare_closed_captions(attempt).await?;
+    }
     attempt.store_results(&report, &artifacts).await
+}
+
+/// Replaces the master playlist, which was written before any frame was decoded.
+async fn declare_closed_captions(attempt: &Attempt<'_>) -> Result<(), Failure> {
+    let renditions = live::plan_renditions(&attempt.plan.spec.recipe, attempt.source()?)?;
+    let master = write_live_master(&renditions, true);
+    attempt.store.write(&keys::artifact(attempt.job, LIVE), master).await
 }
 
 /// Lists the ways to leave out some of the available inputs, the best one first.

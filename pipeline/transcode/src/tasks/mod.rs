@@ -8,6 +8,7 @@ mod function;
 mod live;
 mod loudness;
 mod outputs;
+mod padding;
 mod speech_to_text;
 
 use std::time::{Duration, Instant};

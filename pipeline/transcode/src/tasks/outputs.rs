@@ -26,11 +26,13 @@ use vp_media::model::tracks::list_tracks;
 use vp_media::package::assemble::{self, Sheets, Speech};
 use vp_media::package::collect::Artifact;
 use vp_media::package::file::File;
+use vp_media::package::padding::{Padding, find_gaps};
+use vp_media::package::presentation::Presentation;
 use vp_media::package::report::Report;
 use vp_media::package::stills::choose_poster;
 
 use super::attempt::Attempt;
-use super::live;
+use super::{live, padding};
 use crate::failure::Failure;
 use crate::task_list::create_caption_task;
 
@@ -45,6 +47,8 @@ pub struct AssembleReport {
     parts: Vec<Part>,
     /// The audio from which captions are to be made.
     pub speech: Option<Speech>,
+    /// The HLS outputs to which these captions are added.
+    pub presentations: Vec<Presentation>,
 }
 
 impl AssembleReport {
@@ -86,10 +90,11 @@ pub async fn finish_unchunked(
     let renditions = Renditions::new(&attempt.plan.spec.recipe, source)?;
     let reports = slice::from_ref(&report);
 
-    let assembly = assemble::assemble(source, &renditions, reports)?;
+    let assembly = assemble::assemble(source, &renditions, reports, &[])?;
     let has_parts = assembly.files.iter().any(|file| file.bytes() > attempt.transcoder.part_bytes);
+    let has_gaps = !find_gaps(&attempt.commands(source, &renditions), reports)?.is_empty();
     // With a function, two attempts could overwrite each other's outputs with different bytes.
-    if has_parts || assembly.speech.is_some() || !renditions.functions.is_empty() {
+    if has_parts || has_gaps || assembly.speech.is_some() || !renditions.functions.is_empty() {
         attempt.store_video_results(&renditions, report, artifacts).await?;
         return Ok(Outcome::default());
     }
@@ -101,7 +106,7 @@ pub async fn finish_unchunked(
         Some(assembled) => assembled,
         None => {
             attempt.keep_artifacts(artifacts);
-            let assembled = write_outputs(attempt, source, &renditions, reports).await?;
+            let assembled = write_outputs(attempt, source, &renditions, reports, &[]).await?;
             let key = keys::report(attempt.job, ASSEMBLE_TASK);
             attempt.store.get_or_insert(&key, assembled).await?
         }
@@ -130,7 +135,8 @@ pub async fn assemble(attempt: &Attempt<'_>) -> Result<Outcome, Failure> {
         }
 
         let reports = attempt.read_reports(broadcast.task_names).await?;
-        write_outputs(attempt, &broadcast.source, &broadcast.renditions, &reports).await?
+        // A broadcast needs no padding, because each of its chunks has filled its own gaps.
+        write_outputs(attempt, &broadcast.source, &broadcast.renditions, &reports, &[]).await?
     } else {
         assemble_upload(attempt).await?
     };
@@ -155,7 +161,9 @@ async fn assemble_upload(attempt: &Attempt<'_>) -> Result<AssembleReport, Failur
         None => attempt.source()?,
     };
     let renditions = Renditions::new(&attempt.plan.spec.recipe, source)?;
-    write_outputs(attempt, source, &renditions, &reports).await
+    let commands = attempt.commands(source, &renditions);
+    let paddings = padding::fill_gaps(attempt, &commands, &reports).await?;
+    write_outputs(attempt, source, &renditions, &reports, &paddings).await
 }
 
 async fn write_outputs(
@@ -163,8 +171,9 @@ async fn write_outputs(
     source: &Source,
     renditions: &Renditions,
     reports: &[Report],
+    paddings: &[Padding],
 ) -> Result<AssembleReport, Failure> {
-    let assembly = assemble::assemble(source, renditions, reports)?;
+    let assembly = assemble::assemble(source, renditions, reports, paddings)?;
     attempt.tools.limits.check_output(assembly.files.iter().map(File::bytes).sum())?;
 
     let mut outputs = Vec::new();
@@ -191,7 +200,8 @@ async fn write_outputs(
         video: (frames > 0).then_some(VideoSummary { frames, duration_s }),
         audio: (!renditions.audios.is_empty()).then_some(AudioSummary { duration_s }),
     };
-    Ok(AssembleReport { finished, parts, speech: assembly.speech })
+    let presentations = if assembly.speech.is_some() { assembly.presentations } else { Vec::new() };
+    Ok(AssembleReport { finished, parts, speech: assembly.speech, presentations })
 }
 
 /// Turns raw frames into JPEGs in the scratch directory: a poster, or sheets of tiles.

@@ -3,8 +3,12 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use serde_json::json;
 use vp_jobs::keys;
+use vp_jobs::tasks::Task;
 use vp_media::encode::{command, files};
+use vp_media::model::task::{CaptionStep, Work};
+use vp_media::package::captions::Word;
 use vp_transcode::archives::SpeechArchives;
 
 use crate::fixture::{Fixture, Outputs, VIDEO};
@@ -116,6 +120,56 @@ async fn slow_speech_becomes_captions_after_the_video_but_silence_and_music_do_n
     let unknown_language = "{name: captions.vtt, kind: captions, language: xx}";
     let (result, _) = transcribe(&fixture, &silence, unknown_language).await;
     assert!(result.finished.reason().unwrap().contains("does not know the language xx"));
+}
+
+/// Runs a job whose speech-to-text is replaced by its result.
+async fn join_words(fixture: &Fixture, clip: &Path, words: &[Word]) -> Outputs {
+    let outputs = format!("{{name: hls.m3u8, kind: hls}}, {CAPTIONS}");
+    let job = fixture.plan(clip, &outputs).await.unwrap();
+    fixture.run(&job, &job.tasks.unchunked).await.unwrap();
+    let early = fixture.run(&job, &job.tasks.assemble).await.unwrap().finished.unwrap();
+
+    let settings = json!({"model": "", "model_sha256": "", "model_bytes": 0, "runtime_sha256": ""});
+    let split = json!({
+        "output_name": "captions.vtt",
+        "settings": settings,
+        "language": "de",
+        "chunks_s": [{"start": 0, "end": 2}],
+    });
+    for (task, report) in [("captions-split", split), ("captions-00000", json!(words))] {
+        let key = keys::report(&job.plan.job, task);
+        fixture.store().put(&key, report.to_string().into(), "").await.unwrap();
+    }
+
+    let join = Task::new("captions-join", 0.0, Work::Captions(CaptionStep::Join));
+    let joined = fixture.run(&job, &join).await.unwrap().finished.unwrap();
+    // A new driver repeats these tasks, which must neither remove the track nor add it twice.
+    assert_eq!(fixture.run(&job, &join).await.unwrap().finished.unwrap(), joined);
+    fixture.run(&job, &job.tasks.assemble).await.unwrap();
+    fixture.copy_outputs(early.merge(joined))
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg: run make test"]
+async fn captions_become_a_subtitle_track_of_hls_and_dash_if_there_is_speech() {
+    let fixture = Fixture::new();
+    fs::write(fixture.path("text.srt"), "1\n00:00:00,000 --> 00:00:01,000\nHello\n").unwrap();
+    let clip = fixture.make("clip.mkv", "SHORT_VIDEO TONE -i text.srt X264 -c:a flac");
+
+    let word = Word { start_s: 0.5, end_s: 1.5, text: " Hallo".to_owned() };
+    let result = join_words(&fixture, &clip, &[word]).await;
+    let master = result.text("hls.m3u8");
+    assert_eq!(master.matches("TYPE=SUBTITLES").count(), 2, "{master}");
+    assert!(master.contains(r#"LANGUAGE="de",NAME="German (automatic)""#), "{master}");
+    assert!(master.contains("hls-subtitles-2.m3u8"), "{master}");
+    assert!(result.text("hls-subtitles-2.m3u8").contains("hls-subtitles-2.vtt"));
+    assert!(result.text("hls.mpd").contains("hls-subtitles-2.vtt"));
+    let webvtt = result.text("hls-subtitles-2.vtt");
+    assert!(webvtt.contains("MPEGTS:900000,LOCAL:00:00:00.000\n\n00:00:00.500 -->"), "{webvtt}");
+
+    let without_speech = join_words(&fixture, &clip, &[]).await;
+    assert_eq!(without_speech.text("hls.m3u8").matches("TYPE=SUBTITLES").count(), 1);
+    assert_eq!(without_speech.names().len() + 3, result.names().len());
 }
 
 #[test]

@@ -278,4 +278,7 @@ async fn slow_a_broadcast_keeps_its_closed_captions() {
     let result = transcode(&fixture, &plan, &segments).await;
     assert_eq!(read_caption_words(&result.file("recording.mp4")), CAPTION_WORDS);
     assert!(result.text("hls.m3u8").contains("TYPE=CLOSED-CAPTIONS"));
+    assert!(result.text("hls.mpd").contains("cea-608"));
+    let live_master = fixture.runner.store.path(&keys::artifact(&plan.job, "live.m3u8"));
+    assert!(fs::read_to_string(live_master).unwrap().contains("TYPE=CLOSED-CAPTIONS"));
 }

@@ -16,6 +16,7 @@ mod live;
 mod outputs;
 mod player;
 mod processors;
+mod streaming;
 mod tracks;
 mod video;
 mod visible;

@@ -17,15 +17,15 @@ const REPEAT_CHROMA: &str = "f=point:cin=center:c=left";
 /// The kind of output that frames are prepared for.
 #[derive(Clone, Copy)]
 pub enum Target {
-    Video(Effect),
+    Video(Effect, Matrix),
     /// A JPEG, which has BT.601 colours, full range and square pixels.
     Still,
 }
 
 impl Target {
-    pub fn matrix(self, size: Size) -> Matrix {
+    pub fn matrix(self) -> Matrix {
         match self {
-            Self::Video(_) => Matrix::guess(size),
+            Self::Video(_, matrix) => matrix,
             Self::Still => Matrix::Smpte170m,
         }
     }
@@ -36,7 +36,7 @@ impl Target {
 
     pub fn pixel_aspect(self, track: &VideoTrack, size: Size) -> f64 {
         match self {
-            Self::Video(_) => track.pixel_aspect_at(size),
+            Self::Video(..) => track.pixel_aspect_at(size),
             Self::Still => 1.0,
         }
     }
@@ -61,7 +61,7 @@ pub fn composite_over_black(track: &VideoTrack) -> Vec<String> {
 
 /// Scales frames to `size`, converts them to 8-bit SDR in 4:2:0, and applies the target's effect.
 pub fn scale(track: &VideoTrack, size: Size, target: Target) -> Vec<String> {
-    let matrix = target.matrix(size);
+    let matrix = target.matrix();
     let conversion = convert_colours(&track.colours, matrix, target.is_full_range());
     let pixel_format = if target.is_full_range() { "yuvj420p" } else { "yuv420p" };
 
@@ -74,7 +74,7 @@ pub fn scale(track: &VideoTrack, size: Size, target: Target) -> Vec<String> {
     filters.push(format!("format={pixel_format}"));
     filters.push(format!("setsar={:.12}:max=4096", target.pixel_aspect(track, size)));
 
-    if let Target::Video(effect) = target {
+    if let Target::Video(effect, _) = target {
         filters.extend(apply_effect(effect));
         filters.push(tag_colours(&track.colours, matrix));
     }
@@ -96,7 +96,7 @@ pub fn scale_for_function(track: &VideoTrack, size: Size) -> Vec<String> {
 
     // `zscale` is four times as fast as `scale`, which only has to interleave the planes.
     let matrix = Matrix::guess(size).zscale_name();
-    let mut filters = scale(track, size, Target::Video(Effect::None));
+    let mut filters = scale(track, size, Target::Video(Effect::None, Matrix::guess(size)));
     filters.push(format!("zscale=min={matrix}:rin=limited:m=gbr:r=full:{REPEAT_CHROMA}"));
     filters.push(format!("format=gbrp,scale=flags={SCALER_FLAGS},format=rgb24"));
     filters

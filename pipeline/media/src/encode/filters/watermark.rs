@@ -26,7 +26,7 @@ pub fn overlay(
         "w='max(2,min({max_width},{max_height}*a/{pixel_aspect:.6}))':\
          h='max(2,min({max_height},ow*{pixel_aspect:.6}/a))'"
     );
-    let colour_options = convert_from_rgb(target.matrix(size), target.is_full_range());
+    let colour_options = convert_from_rgb(target.matrix(), target.is_full_range());
     let scale = scale_with_alpha(&size_options, &colour_options, label);
     let coordinates = place(watermark.position, size);
 

@@ -75,7 +75,7 @@ impl OutputSettings for Transcode {
 }
 
 /// An HLS master playlist. Each rendition gets a media playlist and one file of CMAF segments, and
-/// subtitles and chapters become WebVTT.
+/// subtitles and chapters become WebVTT. A DASH manifest ending in `.mpd` lists the same files.
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Hls {

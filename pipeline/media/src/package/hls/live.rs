@@ -14,7 +14,7 @@ pub const LIVE: &str = "live.m3u8";
 pub const LIVE_PREFIX: &str = "live";
 
 /// Writes [`LIVE`]. Its bandwidths are the caps of the encoders, because no segment exists yet.
-pub fn write_live_master(renditions: &Renditions) -> Vec<u8> {
+pub fn write_live_master(renditions: &Renditions, has_closed_captions: bool) -> Vec<u8> {
     let audio_member = (name_playlist(RenditionId::Audio(0)), &Label::default());
     let audio_group = playlist::create_group(&AlternativeMediaType::Audio, [audio_member]);
     let audio_kbps: u32 = renditions.audios.iter().map(|audio| audio.settings.bitrate_kbps).sum();
@@ -27,7 +27,7 @@ pub fn write_live_master(renditions: &Renditions) -> Vec<u8> {
             ..playlist::create_variant(uri, video.size, codec, &audio_group)
         }
     });
-    playlist::write_master(variants.collect(), audio_group)
+    playlist::write_master(variants.collect(), audio_group, has_closed_captions)
 }
 
 fn name_playlist(rendition: RenditionId) -> String {

@@ -9,4 +9,4 @@ mod preview;
 pub(super) mod vod;
 
 pub use live::{LIVE, LIVE_PREFIX, write_live_master};
-pub use preview::{PREVIEW, write_preview};
+pub use preview::{PREVIEW, write_preview, write_preview_master};

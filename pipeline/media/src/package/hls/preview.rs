@@ -4,7 +4,7 @@
 use m3u8_rs::{AlternativeMediaType, Map, MediaPlaylistType, VariantStream};
 
 use crate::model::aac;
-use crate::model::renditions::{Renditions, VideoRendition};
+use crate::model::renditions::Renditions;
 use crate::model::source::{AudioTrack, Source, VideoTrack};
 use crate::model::task::{RenditionId, Work};
 use crate::package::hls::playlist;
@@ -35,27 +35,41 @@ pub fn write_preview(
     let Some(video_track) = &source.video_track else { return Vec::new() };
     let Some((video_index, audio_indexes)) = renditions.preview() else { return Vec::new() };
 
-    let video_id = RenditionId::Video(video_index);
-    let mut planned = vec![list_video_segments(video_id, video_track, plan)];
-    let mut audio_members = Vec::new();
+    let mut planned = vec![list_video_segments(RenditionId::Video(video_index), video_track, plan)];
     for &index in audio_indexes {
-        let id = RenditionId::Audio(index);
         let track = &source.audio_tracks[renditions.audios[index].track_index];
-        planned.push(list_audio_segments(id, track, plan));
-        audio_members.push((name_playlist(id), &track.label));
+        planned.push(list_audio_segments(RenditionId::Audio(index), track, plan));
     }
 
+    let mut playlists = write_media_playlists(planned);
+    // Only decoding reveals closed captions, so a task that meets them writes the master again.
+    let master = write_preview_master(source, renditions, false);
+    playlists.extend(master.map(|content| (PREVIEW.to_owned(), content)));
+    playlists
+}
+
+/// Writes [`PREVIEW`], if there is a preview. `has_closed_captions` describes the source.
+pub fn write_preview_master(
+    source: &Source,
+    renditions: &Renditions,
+    has_closed_captions: bool,
+) -> Option<Vec<u8>> {
+    let (video_index, audio_indexes) = renditions.preview()?;
+    let audio_members = audio_indexes.iter().map(|&index| {
+        let track = &source.audio_tracks[renditions.audios[index].track_index];
+        (name_playlist(RenditionId::Audio(index)), &track.label)
+    });
     let audio_group = playlist::create_group(&AlternativeMediaType::Audio, audio_members);
-    let VideoRendition { size, settings, .. } = &renditions.videos[video_index];
-    let codec = playlist::guess_codec_name(settings.codec);
+
+    let video = &renditions.videos[video_index];
+    let uri = name_playlist(RenditionId::Video(video_index));
+    let codec = playlist::guess_codec_name(video.settings.codec);
     let variant = VariantStream {
         bandwidth: ASSUMED_BITS_PER_S,
-        ..playlist::create_variant(name_playlist(video_id), *size, codec, &audio_group)
+        ..playlist::create_variant(uri, video.size, codec, &audio_group)
     };
-
-    let mut playlists = write_media_playlists(planned);
-    playlists.push((PREVIEW.to_owned(), playlist::write_master(vec![variant], audio_group)));
-    playlists
+    let has_closed_captions = has_closed_captions && renditions.keeps_closed_captions(video);
+    Some(playlist::write_master(vec![variant], audio_group, has_closed_captions))
 }
 
 fn list_video_segments(id: RenditionId, track: &VideoTrack, plan: &ChunkPlan) -> PlannedRendition {
