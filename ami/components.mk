@@ -107,7 +107,7 @@ $C/node: $(PINS)/conda/node.txt build/node-from-conda
 	$(begin); $(conda); $(finish)
 else
 # Debian's npm has its modules here.
-web/node_modules $C/node: export NODE_PATH := /usr/share/nodejs
+web/node_modules build/players $C/node: export NODE_PATH := /usr/share/nodejs
 $C/node: $(PINS)/node-from-npm/package-lock.json build/node-from-npm
 	$(begin); cp -r $(<D) $@.new; mkdir $@.new/bin
 	cd $@.new && npm ci --ignore-scripts --silent && ln node_modules/*/bin/node bin/

@@ -66,7 +66,7 @@ def alone(*suites: Suite) -> list[Suite]:
 # ---- Tests
 
 WEB_FILES = {path.name.removesuffix(".test.ts") for path in Path("web/tests").glob("*.test.ts")}
-WEB_SLOW = ["cost", "pages", "playback"]
+WEB_SLOW = ["cost", "pages", "playback", "players-slow"]
 WEB_OF_SCENARIOS = ["live", "region", "rolling-update", "upload"]
 WEB_OTHERS = sorted(WEB_FILES - {"browser", "units", *WEB_SLOW, *WEB_OF_SCENARIOS})
 DRIVER_REGION = "pipeline/driver/tests/test_end_to_end.py"

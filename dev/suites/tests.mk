@@ -18,6 +18,7 @@ TEST_STEPS = $(call step,Downloading test tools,$(TEST_TOOLS)) \
 	$(call step,Compiling tests,test-binaries)
 test test-all: TEST_TOOLS += build/prometheus
 test e2e test-all bench: TEST_TOOLS += function-packages
+test e2e test-all: TEST_TOOLS += build/players
 E2E_PURPOSES = region test $(if $(PRIVILEGED),machines)
 E2E_STEPS = $(BUILD_STEPS) $(if $(PRIVILEGED),$(IMAGE_STEP)) \
 	$(call step,Preparing clips and a speech model,$(LONG_CLIP) speech-model)
@@ -67,6 +68,11 @@ build/prometheus:
 	(cd $@.new/lists && $(private-apt) download prometheus)
 	dpkg-deb --extract $@.new/lists/prometheus_*.deb $@.new
 	rm -r $@.new/lists; $(finish)
+
+build/players: web/tests/players/package-lock.json | $C/node
+	$(begin); mkdir $@.new; cp $(<D)/package*.json web/.npmrc $@.new/
+	cd $@.new && npm ci --ignore-scripts --loglevel=error >/dev/null
+	$(finish)
 
 # The image's Python has no pip, so a test cannot do this there.
 .PHONY: function-packages
