@@ -1,5 +1,5 @@
-# Works like `hls`, but spends about twice the CPU time on smaller files of the same quality. That
-# pays for videos that are watched often.
+# Works like `hls`, but spends two to three times the CPU time on better compression. That pays
+# for videos that are watched often.
 summary: Streaming (HLS, for popular videos)
 outputs:
   - name: hls.m3u8
