@@ -52,6 +52,8 @@ zookeeper_max_nodes: 5
 # buckets must be in the cluster's account and region.
 # batch_sources: [s3://archive/2019/]
 # batch_destinations: [s3://site/video/]
+# If they are encrypted with your own KMS keys, name up to five of those too.
+# batch_kms_keys: [arn:aws:kms:us-east-1:123456789012:key/…]
 
 # An existing role for instances and Lambdas, for accounts that may not create roles.
 # iam_role: LabRole

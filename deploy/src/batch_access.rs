@@ -1,5 +1,5 @@
-//! The prefixes that batches may reach: their rules in `config.yaml`, and their parameters in the
-//! template.
+//! The prefixes and KMS keys that batches may reach: their rules in `config.yaml`, and their
+//! parameters in the template.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +7,8 @@ use vp_jobs::location::{BatchAccess, Location};
 
 /// The template has parameters for this many sources, and for as many destinations.
 pub(crate) const MAX_BATCH_PREFIXES: usize = 5;
+/// The template has parameters for this many KMS keys.
+pub(crate) const MAX_BATCH_KMS_KEYS: usize = 5;
 /// This keeps the workers' policy below IAM's limit of 10,240 characters.
 const MAX_URL_LENGTH: usize = 200;
 
@@ -33,6 +35,32 @@ pub(crate) fn validate(urls: &[String], cluster: &str, region: &str) -> Result<(
         }
     }
     Ok(())
+}
+
+/// Checks the list of KMS keys, and returns advice about the first wrong entry.
+pub(crate) fn validate_kms_keys(arns: &[String], region: &str) -> Result<(), String> {
+    if arns.len() > MAX_BATCH_KMS_KEYS {
+        return Err(format!("list at most {MAX_BATCH_KMS_KEYS} keys"));
+    }
+
+    let Some(wrong_arn) = arns.iter().find(|arn| !is_key_arn(arn, region)) else { return Ok(()) };
+    Err(format!("{wrong_arn}: write arn:aws:kms:{region}:ACCOUNT:key/ID, not an alias"))
+}
+
+/// IAM does not resolve an alias, and S3 uses only the keys of its own region.
+fn is_key_arn(arn: &str, region: &str) -> bool {
+    let account_and_id = arn.strip_prefix(&format!("arn:aws:kms:{region}:"));
+    let Some((account, id)) = account_and_id.and_then(|rest| rest.split_once(":key/")) else {
+        return false;
+    };
+
+    let is_account = account.len() == 12 && account.chars().all(|c| c.is_ascii_digit());
+    let is_id = !id.is_empty() && id.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
+    is_account && is_id
+}
+
+pub(crate) fn name_kms_key_parameters() -> impl Iterator<Item = String> {
+    (1..=MAX_BATCH_KMS_KEYS).map(|number| format!("KmsKey{number}"))
 }
 
 /// Names the parameters for the bucket and the prefix of each `Source` or `Destination`.

@@ -91,6 +91,7 @@ impl StackSettings {
         let max = or_default(zookeeper.max);
 
         let or_none = |value: &Option<String>| value.as_deref().unwrap_or("none").to_owned();
+        let kms_keys = (!self.batch_kms_keys.is_empty()).then(|| self.batch_kms_keys.join(", "));
         let others = [
             ("zookeeper", format!("min {min}, pref {pref}, max {max}")),
             ("kubernetes", self.spec.roles.contains_key("kubelet").to_string()),
@@ -108,6 +109,7 @@ impl StackSettings {
             ("kafka_max_mb", self.kafka_max_mb.to_string()),
             ("batch_sources", describe_locations(&self.batch_access.sources)),
             ("batch_destinations", describe_locations(&self.batch_access.destinations)),
+            ("batch_kms_keys", or_none(&kms_keys)),
         ];
         settings.extend(others.map(|(what, value)| (what.to_owned(), value)));
         settings

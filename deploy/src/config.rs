@@ -89,6 +89,9 @@ pub struct Config {
     /// Up to five prefixes to which batches may deliver, such as `[s3://site/video/]`. None may
     /// overlap a source.
     batch_destinations: Vec<String>,
+    /// The ARNs of up to five KMS keys that encrypt the sources or destinations of batches. The
+    /// cluster can use them only through S3.
+    pub batch_kms_keys: Vec<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize, JsonSchema)]
@@ -193,6 +196,7 @@ impl Default for Config {
             live_domain: None,
             batch_sources: Vec::new(),
             batch_destinations: Vec::new(),
+            batch_kms_keys: Vec::new(),
         }
     }
 }
@@ -296,6 +300,8 @@ impl Config {
         };
         validate("batch_sources", &self.batch_sources)?;
         validate("batch_destinations", &self.batch_destinations)?;
+        batch_access::validate_kms_keys(&self.batch_kms_keys, &self.region)
+            .map_err(|advice| InvalidValue { key: "batch_kms_keys", advice })?;
 
         // With this rule, no role has the permission to change a source.
         let BatchAccess { sources, destinations } = self.batch_access();
@@ -433,6 +439,13 @@ mod tests {
     }
 
     #[test]
+    fn a_kms_key_is_named_by_its_arn() {
+        let arn = "arn:aws:kms:us-east-1:123456789012:key/mrk-1234abcd";
+        let config = Config::parse(&format!("batch_kms_keys: [{arn}]")).unwrap();
+        assert_eq!(config.batch_kms_keys, [arn]);
+    }
+
+    #[test]
     fn a_similar_key_or_value_does_not_get_the_blame() {
         for text in [
             "zookeeper_min_nodes: 3\nzookeeper_pref_nodes: 7 # wrong\nzookeeper_max_nodes: 5",
@@ -475,6 +488,10 @@ mod tests {
             ("batch_sources: [s3://vp-cluster-1-us-east-1/trust]", "of your own"),
             ("batch_destinations: [s3://site/*]", "without *"),
             ("{batch_sources: [s3://site/in], batch_destinations: [s3://site]}", "overlaps"),
+            ("batch_kms_keys: [a, b, c, d, e, f]", "at most 5"),
+            ("batch_kms_keys: ['arn:aws:kms:us-east-1:123456789012:alias/a']", "not an alias"),
+            ("batch_kms_keys: ['arn:aws:kms:us-east-1:123456789012:key/*']", "key/ID"),
+            ("batch_kms_keys: ['arn:aws:kms:eu-west-1:123456789012:key/a']", "kms:us-east-1"),
             ("operators: []", "1 to 5"),
             ("operators: [a, b, c, d, e, f]", "1 to 5"),
             ("iam_role: arn:aws:iam::1:role/LabRole", "not its ARN"),

@@ -91,6 +91,8 @@ pub struct StackSettings {
     /// The bytes of an upload up to this size travel through Kafka.
     pub kafka_max_mb: u64,
     pub batch_access: BatchAccess,
+    /// The ARNs of the KMS keys that batches may use through S3.
+    pub batch_kms_keys: Vec<String>,
     /// Where instances reach AWS.
     pub aws: user_data::Aws,
 }
@@ -171,6 +173,10 @@ impl StackSettings {
             lease_ms: user_data.lease_ms,
             kafka_max_mb: value("KafkaMaxMb").parse().unwrap_or_default(),
             batch_access: batch_access::from_parameters(parameters),
+            batch_kms_keys: batch_access::name_kms_key_parameters()
+                .map(|key| value(&key))
+                .filter(|arn| !arn.is_empty())
+                .collect(),
             aws: user_data.aws,
         })
     }
@@ -240,6 +246,9 @@ impl StackSettings {
             parameters.extend(to_launch_parameters(group, launch));
         }
         parameters.extend(batch_access::to_parameters(&self.batch_access));
+        for (index, key) in batch_access::name_kms_key_parameters().enumerate() {
+            parameters.insert(key, self.batch_kms_keys.get(index).cloned().unwrap_or_default());
+        }
         Ok(parameters)
     }
 
@@ -339,6 +348,7 @@ mod tests {
                 sources: vec!["s3://archive".parse().unwrap(), "s3://site/in".parse().unwrap()],
                 destinations: vec!["s3://site/video".parse().unwrap()],
             },
+            batch_kms_keys: vec!["arn:aws:kms:eu-west-1:111111111111:key/a".into()],
             aws: vp_common::parse_yaml("region: eu-west-1").unwrap(),
         }
     }

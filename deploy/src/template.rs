@@ -6,7 +6,7 @@
 use minijinja::{Environment, UndefinedBehavior, context};
 use vp_store::backup::BACKUP_DAYS;
 
-use crate::batch_access::MAX_BATCH_PREFIXES;
+use crate::batch_access::{MAX_BATCH_KMS_KEYS, MAX_BATCH_PREFIXES};
 use crate::error::DeployError;
 
 const SOURCE: &str = include_str!("../cluster.yaml.j2");
@@ -29,6 +29,7 @@ pub fn render() -> Result<String, DeployError> {
     environment.set_undefined_behavior(UndefinedBehavior::Strict);
     environment.add_global("backup_days", BACKUP_DAYS);
     environment.add_global("max_batch_prefixes", MAX_BATCH_PREFIXES);
+    environment.add_global("max_batch_kms_keys", MAX_BATCH_KMS_KEYS);
     let expanded = environment
         .render_str(SOURCE, context! { max_operator_networks => MAX_OPERATOR_NETWORKS })
         .map_err(|error| DeployError::unusable("the template", &error))?;
@@ -144,6 +145,36 @@ mod tests {
                     let is_critical = ["iam", "s3", "secretsmanager"].contains(&service);
                     assert!(!is_critical || harmless.contains(&action), "{name}: {action}");
                 }
+            }
+        }
+    }
+
+    #[test]
+    fn only_the_roles_of_a_batch_may_use_its_kms_keys_and_only_through_s3() {
+        use serde_json::json;
+
+        let condition =
+            json!({"StringEquals": {"kms:ViaService": "s3.${AWS::Region}.amazonaws.com"}});
+        for (name, policy) in find_resources("AWS::IAM::RolePolicy") {
+            let actions = match name.as_str() {
+                "WorkersPolicy" => json!(["kms:Decrypt", "kms:GenerateDataKey"]),
+                "IngestPolicy" => json!("kms:Decrypt"),
+                _ => {
+                    assert!(!policy.to_string().contains("kms:"), "{name}");
+                    continue;
+                }
+            };
+
+            let statements = policy["PolicyDocument"]["Statement"].as_array().unwrap();
+            for number in 1..=MAX_BATCH_KMS_KEYS {
+                let grant = json!({
+                    "Effect": "Allow",
+                    "Action": actions,
+                    "Resource": format!("KmsKey{number}"),
+                    "Condition": condition,
+                });
+                let expected = json!([format!("HasKmsKey{number}"), grant, "AWS::NoValue"]);
+                assert!(statements.contains(&expected), "{name}: {expected}");
             }
         }
     }

@@ -154,6 +154,7 @@ async fn build_settings(
         alarm_email: config.alarm_email.clone(),
         kafka_max_mb: config.kafka_max_mb,
         batch_access: config.batch_access(),
+        batch_kms_keys: config.batch_kms_keys.clone(),
         aws: Aws {
             region: config.region.clone(),
             endpoint_url: session.shared().endpoint_url().map(str::to_owned),

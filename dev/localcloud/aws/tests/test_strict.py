@@ -39,6 +39,7 @@ class Cluster:
         self.stack.s3.create_bucket(Bucket="library")
         self.stack.parameters |= {"SourceBucket1": "library", "SourcePrefix1": "in/"}
         self.stack.parameters |= {"DestinationBucket2": "library", "DestinationPrefix2": "out/"}
+        self.stack.parameters |= {"KmsKey1": "arn:aws:kms:us-east-1:123456789012:key/library"}
         assert self.stack.update() == "UPDATE_COMPLETE", self.stack.failures()
         self.ec2, self.name = self.stack.ec2, self.stack.name
         for group in ("core-1", "workers"):

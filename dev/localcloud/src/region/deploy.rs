@@ -125,6 +125,7 @@ pub(super) async fn build_settings(
             sources: vec![whole_bucket(SOURCE_BUCKET)],
             destinations: vec![whole_bucket(DESTINATION_BUCKET)],
         },
+        batch_kms_keys: Vec::new(),
         aws: user_data::Aws {
             region: record.aws_region.clone(),
             endpoint_url: Some(record.endpoint_url.clone()),
