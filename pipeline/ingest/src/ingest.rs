@@ -170,8 +170,13 @@ impl Ingester {
             Err(error) => return Err(error).context("recipe"),
         };
 
-        let name = &self.settings.probe_lambda;
-        let ffprobe = RemoteFfprobe { store: &self.store, lambda: &*self.lambda, name, deadline };
+        let ffprobe = RemoteFfprobe {
+            store: &self.store,
+            lambda: &*self.lambda,
+            name: &self.settings.probe_lambda,
+            batch: submitted.input.batch_item().map(|item| item.batch.as_str()),
+            deadline,
+        };
         match self.transcoder.plan(submitted, recipe, settings, &ffprobe).await {
             Ok(plan) => {
                 tracing::info!(%job, ms = started.elapsed().as_millis(), "video is planned");

@@ -81,6 +81,8 @@ pub(crate) struct RemoteFfprobe<'a> {
     pub store: &'a ObjectStore,
     pub lambda: &'a dyn Invoke,
     pub name: &'a str,
+    /// The id of the job's batch, if it has one.
+    pub batch: Option<&'a str>,
     /// Until then, an invocation is repeated while Lambda throttles it or is unavailable.
     pub deadline: Instant,
 }
@@ -92,8 +94,12 @@ impl Ffprobe for RemoteFfprobe<'_> {
         let Upload { bucket, key, etag, .. } = upload;
         // An exploit can stay in its execution environment and read later events, so each owner is
         // a tenant with environments of their own. Lambda allows only some characters in the id.
-        // The bucket keeps a batch's directory `ada/` apart from the user of that name.
-        let tenant = hash::digest(format!("{bucket}/{}", keys::owner(key)).as_bytes());
+        // A whole batch is one tenant, because Lambda limits the number of environments.
+        let tenant_name = match self.batch {
+            Some(batch) => format!("batch {batch}"),
+            None => format!("{bucket}/{}", keys::owner(key)),
+        };
+        let tenant = hash::digest(tenant_name.as_bytes());
 
         let mut attempt = 0;
         loop {

@@ -37,6 +37,7 @@ pub async fn check_references(uploads: &Uploads, clip: &Path) {
     };
 
     check_plan(uploads, build_reference(0, "a.mp4")).await;
+    check_tenants(uploads, build_reference(6, "a.mp4")).await;
     check_uploaded_reference(uploads, build_reference(1, "a.mp4")).await;
     check_refusal(uploads, build_reference(2, "../a.mp4"), "Rename the file").await;
     check_crashing_probe(uploads.clone(), build_reference(4, "a.mp4"), 1).await;
@@ -68,6 +69,20 @@ async fn check_plan(uploads: &Uploads, reference: Reference) {
     assert_eq!(plan.batch.unwrap().id, BATCH);
     assert_eq!(plan.destination.unwrap().to_string(), "s3://site/video/a.mp4/");
     assert_eq!(uploads.read_payloads(&job).await, [b""]);
+}
+
+/// A batch is one tenant of `probe`, whatever the directories of its videos.
+async fn check_tenants(uploads: &Uploads, reference: Reference) {
+    uploads.lambda.probed.take();
+    for (batch, number, key) in [("aa", 0, "1/a.mp4"), ("aa", 1, "2/a.mp4"), ("bb", 0, "1/a.mp4")] {
+        let etag = uploads.store.copy("archive", "a.mp4", key).await.unwrap();
+        let source = Upload { key: key.into(), etag, ..reference.item.source.clone() };
+        let item = BatchItem { batch: batch.into(), number, source, ..reference.item.clone() };
+        ingest_reference(uploads, Reference { item, ..reference.clone() }, 1).await;
+    }
+
+    let tenants: Vec<_> = uploads.lambda.probed.take().into_iter().map(|call| call.0).collect();
+    assert!(tenants[0] == tenants[1] && tenants[0] != tenants[2], "{tenants:?}");
 }
 
 /// The attempt must not fail, because SQS would hold back the following items.
