@@ -59,6 +59,18 @@ def test_a_batch_of_clips_keeps_64_cores_busy(task_s: float) -> None:
     assert busy_fraction >= 0.9
 
 
+def test_an_hour_of_video_takes_few_listings() -> None:
+    sim = TimedSimulation(cores=4, latency_s=0.03, task_s=44)
+    sim.add_upload(chunks=450, duration_s=3600)
+    while keys.open(JOB) in sim.store.objects:
+        assert sim.now < 10_000
+        sim.step(100)
+
+    counts = Counter(method for method, _ in sim.store.requests)
+    print(f"an hour of video takes {sim.now:.0f} s on 4 cores, and {dict(counts)}")
+    assert counts["list"] <= 1200
+
+
 def test_a_broadcast_waits_only_for_its_own_requests_beside_40_uploads() -> None:
     def measure_delays_s(latency_s: float) -> list[float]:
         sim = TimedSimulation(cores=64, latency_s=latency_s, task_s=23)

@@ -78,7 +78,7 @@ class Discovery:
         now = self.loop.now
         if now - self.listed_at < len(self.registry.entries) / MAX_LISTED_JOBS_PER_S:
             return
-        interval_s = LIST_EVERY_S if self.registry.entries else IDLE_LIST_EVERY_S
+        interval_s = IDLE_LIST_EVERY_S if self._is_settled() else LIST_EVERY_S
         if self.listing_requested.is_set() or now - self.listed_at >= interval_s:
             self.listing_requested.clear()
             try:
@@ -88,6 +88,18 @@ class Discovery:
                 raise
             self._apply_listing(markers, self.loop.now)
             self.listed_at = now
+
+    def _is_settled(self) -> bool:
+        """Whether a listing could only find new jobs, which Kafka announces anyway.
+
+        It may not while jobs wait for a worker, because the last micro-batch then waits too. And
+        during a batch, an upload that is found late would lose its cores to that batch.
+        """
+        entries = self.registry.entries
+        jobs = self.registry.active_jobs
+        is_working = any(job.running for job in jobs.values())
+        has_batch = any(job.is_batch for job in jobs.values())
+        return not entries or (is_working and not has_batch and entries.keys() <= jobs.keys())
 
     def _apply_listing(self, markers: set[str], now: float) -> None:
         if find_batch_ids(markers):

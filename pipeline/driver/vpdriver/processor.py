@@ -28,7 +28,8 @@ from .registry import OVERDUE_POLL_EVERY_S, Registry
 from .supervisor import Supervisor, name_trace_writer
 from .upload import UploadJob
 
-CHECK_FENCE_EVERY_S = 2.0
+# Each check is a listing, which S3 bills like a write. It only makes an old driver stop sooner.
+CHECK_FENCE_EVERY_S = 10.0
 IDLE_CHECK_FENCE_EVERY_S = 30.0
 # Steps are at most a second apart, so after this long without one the process was frozen.
 FROZEN_AFTER_S = 5.0
