@@ -166,8 +166,8 @@ impl Transcoder {
         Ok(Job { plan, tasks, unchunked_reason })
     }
 
-    /// Returns `None` if probing is left to a worker. An upload that is small enough for Kafka is
-    /// read entirely, so with `sends_bytes` it also gets the hashes of its blocks here.
+    /// Returns `None` if probing is left to a worker. With `sends_bytes`, an upload that is small
+    /// enough for Kafka is read entirely, and gets the hashes of its blocks here.
     async fn probe(
         &self,
         prober: &Prober<'_>,
@@ -185,18 +185,19 @@ impl Transcoder {
             Ok::<_, Failure>(scratch.open_file(&name)?)
         };
 
-        let (file, scan) = if upload.object.size <= settings.kafka_bytes {
+        let is_small = upload.object.size <= settings.kafka_bytes;
+        let (file, scan) = if is_small && sends_bytes {
             let mut file = download.await?;
-            if sends_bytes {
-                hash_blocks(upload, &mut file)?;
-            }
+            hash_blocks(upload, &mut file)?;
             if let Some(probe) = prober.read_index(file.try_clone()?, true).await? {
                 return Ok(Some(probe));
             }
             (file, prober.scan(&reader).await?)
         } else {
-            let probe = prober.read_index(BlockingReader::new(reader.clone()), false).await?;
-            if probe.is_some() || upload.object.size > settings.scan_bytes {
+            // Only the index is read if possible, because a batch's source may have retrieval fees.
+            let probe = prober.read_index(BlockingReader::new(reader.clone()), is_small).await?;
+            let can_scan = is_small || upload.object.size <= settings.scan_bytes;
+            if probe.is_some() || !can_scan {
                 return Ok(probe);
             }
             tokio::try_join!(download, prober.scan(&reader))?

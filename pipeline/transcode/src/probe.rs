@@ -65,14 +65,14 @@ pub struct Prober<'a> {
 
 impl Prober<'_> {
     /// Probes the upload by its index, which is read from `file`. Returns `None` if it has no
-    /// usable one. [`ContainerIndex::read`] explains `is_local`.
+    /// usable one. [`ContainerIndex::read`] explains `is_small`.
     pub async fn read_index(
         &self,
         mut file: impl ReadAt + Send + 'static,
-        is_local: bool,
+        is_small: bool,
     ) -> Result<Option<Probe>, Failure> {
         let probe = async {
-            let index = spawn_blocking(move || ContainerIndex::read(&mut file, is_local)).await??;
+            let index = spawn_blocking(move || ContainerIndex::read(&mut file, is_small)).await??;
             self.probe_beginning(index).await
         };
 

@@ -27,18 +27,18 @@ pub struct ContainerIndex {
 
 impl ContainerIndex {
     /// Reads the index. Matroska's cues list only keyframes, so they are not used if the file
-    /// `is_local` and all its packets can be listed instead.
+    /// `is_small` and all its packets can be listed instead.
     ///
     /// # Errors
     /// Fails if the file cannot be read or has no usable index.
-    pub fn read(file: &mut dyn ReadAt, is_local: bool) -> Result<Self, MediaError> {
+    pub fn read(file: &mut dyn ReadAt, is_small: bool) -> Result<Self, MediaError> {
         if begins_as_mp4(file)? {
             let movie = Movie::read(file)?;
             let beginning = movie.slice_beginning();
             return Ok(Self { beginning, layout: Layout::Mp4(movie), cues: Vec::new() });
         }
         match Matroska::read(file)? {
-            Some(matroska) if !is_local => Self::from_matroska(file, &matroska),
+            Some(matroska) if !is_small => Self::from_matroska(file, &matroska),
             _ => Err(BadVideo("The file has no index.".into()).into()),
         }
     }
