@@ -27,7 +27,7 @@ def make_library(directory: Path) -> None:
         )
     for name in UNCHANGED:
         shutil.copy(SAMPLES / name, directory)
-    (directory / "notes.txt").write_text("This is no video.\n")
+    (directory / "notes.mp4").write_text("This is no video.\n")
 
 
 def store_library(region: Region, library: Path) -> None:

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 use vp_jobs::input::{BatchItem, Reference, Upload};
-use vp_jobs::keys;
 use vp_jobs::records::Submitted;
+use vp_jobs::{JobId, keys};
 use vp_store::batches::{BatchProgress, ItemPage};
 
 use crate::{functions, run, store::Store};
@@ -121,6 +121,108 @@ async fn a_cancelled_batch_is_resumed_with_its_failures_last() {
     assert_eq!(status["state"], "cancelled");
     assert_eq!(status["failures"], json!([failure]));
     assert_eq!(library.transcode("web").await, ["c.mp4", "e.mp4", "f.mp4", "b.mp4"]);
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn sidecars_hidden_and_excluded_files_are_counted_and_not_tried() {
+    let library = Library::create().await;
+    for name in ["._b.mp4", "@eaDir/b.mp4/preview.mp4", "b.en.srt"] {
+        library.put("archive", &format!("2019/{name}"), "sidecar").await;
+    }
+    assert_eq!(library.transcode("web").await, NAMES);
+
+    let start = ["start", SOURCE, "--to", DESTINATION, "--yes", "--wait"];
+    for (patterns, skipped, ignored) in [
+        (&[][..], 6, 3),
+        (&["--exclude", "a b/"][..], 5, 4),
+        (&["--include", "[b-d].mp4", "--exclude", "c*"][..], 2, 7),
+    ] {
+        let status = library.batch(&[&start[..], patterns].concat(), 0, &[]);
+        let counts = json!([status["total"], status["skipped"], status["ignored"]]);
+        assert_eq!(counts, json!([0, skipped, ignored]), "{patterns:?}");
+    }
+    library.batch(&[&start[..], &["--include", "[a"]].concat(), 64, &["--include"]);
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn every_source_is_reported_and_its_warnings_outlast_its_batch() {
+    let library = Library::create().await;
+    library.put("archive", "2019/z,\"z\".srt", "sidecar").await;
+    let batch = library.start("web").await;
+    let job = |number| JobId::from_batch(&batch.id, number);
+    let warning = json!({"code": "truncated", "message": "Half is missing."});
+    let warnings = json!({"name": "b.mp4", "job": job(1), "warnings": [warning]});
+    library.put("results", &keys::batch_warnings(&batch.id, "000000001"), warnings).await;
+    let failure = json!({"name": "c.mp4", "job": job(2), "reason": "It is not a video."});
+    library.put("results", &keys::batch_failure(&batch.id, "000000002"), failure).await;
+    let progress = BatchProgress {
+        next_item: 5,
+        done: 2,
+        warned: 1,
+        failed: 1,
+        cancelled_items: vec![3],
+        open_items: vec![4],
+        ..BatchProgress::default()
+    };
+    library.end(&batch, progress).await;
+
+    let print = |command, id: &str, code| {
+        run(library.store.vpctl().args(["batch", command, id]), code, &[])
+    };
+    let first = NAMES[0];
+    let warned = format!("5,{DESTINATION}/b.mp4/,{},truncated,Half is missing.", job(1));
+    let expected = [
+        "source,state,bytes,destination,job,warnings,reason".to_owned(),
+        format!("{SOURCE}/{first},done,5,{DESTINATION}/{first}/,{},,", job(0)),
+        format!("{SOURCE}/b.mp4,done,{warned}"),
+        format!("{SOURCE}/c.mp4,failed,5,,{},,It is not a video.", job(2)),
+        format!("{SOURCE}/d.mp4,cancelled,5,,{},,", job(3)),
+        format!("{SOURCE}/e.mp4,open,5,,{},,", job(4)),
+        format!("{SOURCE}/f.mp4,waiting,5,,,,"),
+        format!(r#""{SOURCE}/z,""z"".srt",ignored,7,,,,The file is a sidecar."#),
+    ];
+    assert_eq!(print("report", &batch.id, 0).lines().collect::<Vec<_>>(), expected);
+
+    let next = library.start("web").await;
+    let report = print("report", &next.id, 0);
+    assert!(report.contains(&format!("{SOURCE}/b.mp4,skipped,{warned}\n")), "{report}");
+    for (id, code) in [(&batch.id, 1), (&next.id, 0)] {
+        let status = library.batch(&["show", id], code, &[]);
+        let listed = json!({
+            "name": "b.mp4", "job": job(1), "code": "truncated", "message": "Half is missing."
+        });
+        assert_eq!(json!([status["warned"], status["warnings"]]), json!([1, [listed]]));
+        let text = print("show", id, code);
+        assert!(text.contains(&format!("b.mp4 (job {})\n    Half is missing.", job(1))), "{text}");
+    }
+
+    let key = keys::batch_warnings(&batch.id, "000000001");
+    library.put("results", &key, "damaged").await;
+    let lines = library.batch(&["report", &batch.id], 0, &[&key]);
+    assert!(lines[1]["reason"].as_str().unwrap().contains("is damaged"), "{lines}");
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn the_report_covers_a_hundred_thousand_sources() {
+    let library = Library::create().await;
+    let id = &library.start("web").await.id;
+    let mut batch: Value =
+        library.store.objects.read("results", &keys::batch(id)).await.unwrap().unwrap();
+    batch["item_count"] = json!(100_000);
+    library.put("results", &keys::batch(id), batch).await;
+    for page in 0..100 {
+        let build_item = |index| format!(r#"{{"name":"{page}/{index}","etag":"e","size":1}}"#);
+        let items = (0..1000).map(build_item).collect::<Vec<_>>().join(",");
+        library
+            .put("results", &keys::batch_items(id, page), format!(r#"{{"items":[{items}]}}"#))
+            .await;
+    }
+
+    let report = run(library.store.vpctl().args(["batch", "report", id]), 0, &[]);
+    assert_eq!(report.lines().count(), 1 + 100_000);
 }
 
 #[tokio::test]

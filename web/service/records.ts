@@ -62,12 +62,14 @@ export interface Closed {
   // The fraction of an unchunked transcode or of the captions that is done, from 0 to 1.
   progress?: number | null;
   // A sentence for the user: why the job failed, was cancelled or makes no progress. For a job
-  // that is done, it is a warning.
+  // that is done, it joins the messages of the `warnings`.
   reason?: string | null;
   // The code is set while `reason` says why the job makes no progress.
   reason_code?: ReasonCode | null;
   state: State;
   video?: VideoSummary | null;
+  // What the outputs lack, and what vp had to guess.
+  warnings?: JobWarning[];
 }
 
 // The durations of a segment's tracks, which differ because video and audio frames do not align.
@@ -117,12 +119,21 @@ export interface JobResult {
   // The fraction of an unchunked transcode or of the captions that is done, from 0 to 1.
   progress?: number | null;
   // A sentence for the user: why the job failed, was cancelled or makes no progress. For a job
-  // that is done, it is a warning.
+  // that is done, it joins the messages of the `warnings`.
   reason?: string | null;
   // The code is set while `reason` says why the job makes no progress.
   reason_code?: ReasonCode | null;
   state: State;
   video?: VideoSummary | null;
+  // What the outputs lack, and what vp had to guess.
+  warnings?: JobWarning[];
+}
+
+// Something that the outputs of a job lack, or that vp had to guess.
+export interface JobWarning {
+  code: WarningCode;
+  // Complete sentences for the user.
+  message: string;
 }
 
 // The sliding window of a broadcast, from which the web app writes its media playlists.
@@ -327,3 +338,7 @@ export interface VideoSummary {
   duration_s: number;
   frames: number;
 }
+
+// The kind of a warning. Code branches on this, and people read the message.
+export type WarningCode =
+  "audio_left_out" | "subtitles_left_out" | "loudness_missed" | "truncated" | "damaged_track" | "damaged_timestamps" | "no_captions" | "live_input_lost" | "leftover_files";

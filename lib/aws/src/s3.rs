@@ -14,6 +14,7 @@ use aws_sdk_s3::{
     error::{ProvideErrorMetadata, SdkError},
     operation::get_object::builders::GetObjectFluentBuilder,
     primitives::DateTime,
+    types::{Object, OptionalObjectAttributes, RestoreStatus},
 };
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -86,7 +87,7 @@ pub struct ObjectHead {
     pub metadata: BTreeMap<String, String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Listed {
     pub key: String,
     /// ETag without quotes.
@@ -95,6 +96,24 @@ pub struct Listed {
     pub size: u64,
     /// Last change, Unix milliseconds.
     pub modified_unix_ms: u64,
+    /// S3's name for it, such as `STANDARD` or `GLACIER`.
+    pub storage_class: String,
+    /// Whether an archived object has a temporary copy that can be read.
+    pub is_restored: bool,
+}
+
+impl Listed {
+    fn from_object(object: &Object) -> Option<Self> {
+        let restore = object.restore_status();
+        Some(Self {
+            key: object.key()?.to_owned(),
+            etag: unquoted(object.e_tag()),
+            size: unsigned(object.size()).unwrap_or_default(),
+            modified_unix_ms: unix_ms(object.last_modified()).unwrap_or_default(),
+            storage_class: object.storage_class().map_or("", |class| class.as_str()).to_owned(),
+            is_restored: restore.and_then(RestoreStatus::restore_expiry_date).is_some(),
+        })
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -357,20 +376,13 @@ impl ObjectStore {
     ) -> Result<Vec<Listed>, StoreError> {
         let mut found = Vec::new();
         let call = self.client.list_objects_v2().bucket(bucket).prefix(prefix);
+        let call = call.optional_object_attributes(OptionalObjectAttributes::RestoreStatus);
         let mut pages = call.max_keys(limit.min(PAGE_KEYS) as i32).into_paginator().send();
         while found.len() < limit
             && let Some(page) = pages.next().await
         {
             let page = page.map_err(|error| classify(bucket, prefix, error))?;
-            for object in page.contents() {
-                let Some(key) = object.key() else { continue };
-                found.push(Listed {
-                    key: key.to_owned(),
-                    etag: unquoted(object.e_tag()),
-                    size: unsigned(object.size()).unwrap_or_default(),
-                    modified_unix_ms: unix_ms(object.last_modified()).unwrap_or_default(),
-                });
-            }
+            found.extend(page.contents().iter().filter_map(Listed::from_object));
         }
         found.truncate(limit);
         Ok(found)

@@ -64,6 +64,8 @@ def make_batch(item_count: int) -> dict[str, bytes]:
         item_count=item_count,
         bytes=item_count,
         skipped=0,
+        skipped_warned=0,
+        ignored=0,
         is_sample=False,
         started_unix_ms=0,
     )

@@ -194,6 +194,21 @@ def test_only_failures_on_workers_stop_a_batch() -> None:
     assert 0 <= failing.progress["failed"] - MAX_CONSECUTIVE_FAILURES < MIN_WINDOW
 
 
+def test_the_warnings_of_a_job_are_counted_and_kept_with_the_name_of_its_source() -> None:
+    pipeline = Pipeline(3)
+    pipeline.step()
+    pipeline.end_jobs()
+    warnings = [{"code": "truncated", "message": "Half is missing."}]
+    result = json.loads(pipeline.objects[keys.closed(FIRST_JOB)])
+    pipeline.objects[keys.closed(FIRST_JOB)] = to_json(result | {"warnings": warnings})
+    pipeline.finish()
+
+    assert (pipeline.progress["done"], pipeline.progress["warned"]) == (3, 1)
+    assert pipeline.store.list_names(keys.batch_warnings(BATCH, "")) == {"000000000"}
+    record = json.loads(pipeline.objects[keys.batch_warnings(BATCH, "000000000")])
+    assert record == {"name": "0.mp4", "job": FIRST_JOB, "warnings": warnings}
+
+
 @pytest.mark.parametrize(
     ("key", "done"),
     [

@@ -30,6 +30,7 @@ from .records import (
     CancelRequest,
     ItemFailure,
     ItemPage,
+    ItemWarnings,
     JobResult,
     ListedItem,
     Reference,
@@ -55,6 +56,7 @@ NO_PROGRESS = BatchProgress(
     open_items=[],
     cancelled_items=[],
     done=0,
+    warned=0,
     failed=0,
     consecutive_failures=0,
     done_bytes=0,
@@ -231,6 +233,7 @@ class RunningBatch:
 
         if result["state"] == "done":
             progress["done"] += 1
+            progress["warned"] += bool(result.get("warnings"))
             progress["done_bytes"] += item["size"]
             progress["consecutive_failures"] = 0
         elif result["state"] == "cancelled":
@@ -242,12 +245,18 @@ class RunningBatch:
                 progress["consecutive_failures"] += 1
 
     def _close_item(self, number: int, result: JobResult) -> None:
+        # With the zeros, S3 lists the records in the order of their items.
+        padded_number = f"{number:09}"
+        warnings = result.get("warnings")
         if result["state"] == "failed":
             name = self._get_item(number)["name"]
             reason = result.get("reason") or "The job has failed."
             failure = ItemFailure(name=name, job=result["job"], reason=reason)
-            # With the zeros, S3 lists the failures in the order of their items.
-            self.store.put(keys.batch_failure(self.id, f"{number:09}"), to_json(failure))
+            self.store.put(keys.batch_failure(self.id, padded_number), to_json(failure))
+        elif result["state"] == "done" and warnings:
+            name = self._get_item(number)["name"]
+            record = ItemWarnings(name=name, job=result["job"], warnings=warnings)
+            self.store.put(keys.batch_warnings(self.id, padded_number), to_json(record))
         self.store.delete(keys.reference(compute_job_id(self.id, number)))
 
     def _fill_window(self, progress: BatchProgress, window: int) -> None:

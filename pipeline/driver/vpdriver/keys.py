@@ -178,6 +178,16 @@ def batch_failure(batch: str, number: str) -> str:
     return f"batch-state/{batch}/failures/{number}"
 
 
+# Holds the `ItemWarnings` of the item with this number, if it has any.
+def batch_warnings(batch: str, number: str) -> str:
+    return f"batch-state/{batch}/warnings/{number}"
+
+
+# Holds a list of `Omitted` objects. Pages are numbered from 0.
+def batch_omitted(batch: str, page: str) -> str:
+    return f"batch-state/{batch}/omitted/{page}"
+
+
 # Exists if somebody has asked to cancel the batch.
 def batch_cancel(batch: str) -> str:
     return f"batch-state/{batch}/cancel"

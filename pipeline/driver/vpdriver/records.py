@@ -19,6 +19,8 @@ class Batch(TypedDict):
     destination: Location
     estimated_cpu_s: NotRequired[float | None]
     id: str
+    # The number of objects that are no items because of their names.
+    ignored: int
     # A sample only measures the CPU time for an estimate, and delivers nothing.
     is_sample: bool
     item_count: int
@@ -28,6 +30,8 @@ class Batch(TypedDict):
     recipe_version: str
     # The number of objects that are no items, because earlier batches have delivered them.
     skipped: int
+    # So many of the skipped objects were delivered with warnings.
+    skipped_warned: int
     source: Location
     started_unix_ms: int
 
@@ -68,6 +72,8 @@ class BatchProgress(TypedDict):
     next_item: int
     open_items: list[int]
     updated_unix_ms: int
+    # So many of the items that are done have an `ItemWarnings`.
+    warned: int
 
 
 # The record `kafka/brokers.json`.
@@ -149,6 +155,14 @@ class ItemPage(TypedDict):
     items: list[ListedItem]
 
 
+# The warnings of an item that is done. They outlive the records of the job.
+@final
+class ItemWarnings(TypedDict):
+    job: str
+    name: str
+    warnings: list[JobWarning]
+
+
 # The record `result.json`: the state of the job, and its outputs.
 @final
 class JobResult(TypedDict):
@@ -170,12 +184,14 @@ class JobResult(TypedDict):
     # The fraction of an unchunked transcode or of the captions that is done, from 0 to 1.
     progress: NotRequired[float | None]
     # A sentence for the user: why the job failed, was cancelled or makes no progress. For a job
-    # that is done, it is a warning.
+    # that is done, it joins the messages of the `warnings`.
     reason: NotRequired[str | None]
     # The code is set while `reason` says why the job makes no progress.
     reason_code: NotRequired[ReasonCode | None]
     state: State
     video: NotRequired[VideoSummary | None]
+    # What the outputs lack, and what vp had to guess.
+    warnings: NotRequired[list[JobWarning]]
 
 
 # Something that the outputs of a job lack, or that vp had to guess.
@@ -474,6 +490,11 @@ State = Literal[
 # How an attempt has ended. The driver decides by this whether to try again.
 TaskState = Literal[
     "done", "failed", "fatal", "cancelled", "crashed", "hung", "exhausted", "interrupted", "broken"
+]
+
+# The kind of a warning. Code branches on this, and people read the message.
+WarningCode = Literal[
+    "audio_left_out", "subtitles_left_out", "loudness_missed", "truncated", "damaged_track", "damaged_timestamps", "no_captions", "live_input_lost", "leftover_files"
 ]
 
 ITEMS_PER_PAGE = 1000

@@ -90,6 +90,10 @@ define_keys! {
     batch_progress(batch: &str) = "batch-state/{batch}/progress.json";
     /// Holds the `ItemFailure` of the item with this number.
     batch_failure(batch: &str, number: &str) = "batch-state/{batch}/failures/{number}";
+    /// Holds the `ItemWarnings` of the item with this number, if it has any.
+    batch_warnings(batch: &str, number: &str) = "batch-state/{batch}/warnings/{number}";
+    /// Holds a list of `Omitted` objects. Pages are numbered from 0.
+    batch_omitted(batch: &str, page: u64) = "batch-state/{batch}/omitted/{page}";
     /// Exists if somebody has asked to cancel the batch.
     batch_cancel(batch: &str) = "batch-state/{batch}/cancel";
     /// Holds the `Reference` of a batch's job, until that has ended.

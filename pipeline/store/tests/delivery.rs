@@ -21,6 +21,7 @@ use vp_jobs::location::Location;
 use vp_jobs::records::{Output, Submitted};
 use vp_jobs::tasks::{Outcome, Request, Task, TaskState};
 use vp_jobs::{Plan, Recipe, keys, recipe};
+use vp_media::model::warning::WarningCode;
 use vp_testkit::program::Program;
 use vp_testkit::s3::{self, KEY};
 use vp_transcode::ffprobe::LocalFfprobe;
@@ -42,9 +43,11 @@ async fn connect(address: SocketAddr) -> ObjectStore {
 
 /// Starts a server that answers every request with this error of S3.
 async fn serve_error(status: u16, code: &str) -> SocketAddr {
-    let response = format!(
-        "HTTP/1.1 {status} Error\r\nConnection: close\r\n\r\n<Error><Code>{code}</Code></Error>"
-    );
+    serve(status, &format!("<Error><Code>{code}</Code></Error>")).await
+}
+
+async fn serve(status: u16, body: &str) -> SocketAddr {
+    let response = format!("HTTP/1.1 {status} Status\r\nConnection: close\r\n\r\n{body}");
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
@@ -117,14 +120,15 @@ impl Library {
         files.map(|file| (file.key.strip_prefix(&directory).unwrap().into(), file.etag)).collect()
     }
 
-    /// Returns the content type with which S3 serves a delivered file.
-    async fn fetch_content_type(&self, name: &str) -> String {
+    /// Returns a header with which S3 serves a delivered file.
+    async fn fetch_header(&self, name: &str, header: &str) -> String {
         let etag = &self.list_delivered().await[name];
         let key = format!("video/{NAME}/{name}");
         let signed = self.client.presign_get("site", &key, etag, Duration::from_secs(600)).await;
 
+        let format = format!("%header{{{header}}}");
         let mut curl = Command::new("curl");
-        curl.args(["--noproxy", "*", "--output", "/dev/null", "--write-out", "%{content_type}"]);
+        curl.args(["--noproxy", "*", "--output", "/dev/null", "--write-out", &format]);
         curl.args(["--header", &format!("If-Match: \"{etag}\""), &signed.unwrap().url]);
         String::from_utf8(curl.output().unwrap().stdout).unwrap()
     }
@@ -239,8 +243,45 @@ async fn each_file_is_delivered_once_and_playlists_come_last() {
         ("hls-90p.m4s", "video/mp4"),
         ("poster.jpg", "image/jpeg"),
     ] {
-        assert_eq!(library.fetch_content_type(name).await, content_type);
+        assert_eq!(library.fetch_header(name, "content-type").await, content_type);
+        assert_eq!(library.fetch_header(name, "cache-control").await, "no-cache");
     }
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn files_of_an_earlier_delivery_are_reported() {
+    let library = Library::start().await;
+    let other_video = format!("video/{NAME}/b.mkv/video.mp4");
+    library.client.put("site", &other_video, "video".into(), "video/mp4").await.unwrap();
+    let (_, outcome) = run_job(&library.transcoder, &library.plan("red", "360p").await).await;
+    assert_eq!(outcome.finished.unwrap().warnings, []);
+
+    // The second attempt finds everything delivered, and must still warn.
+    let plan = library.plan("blue", "hls").await;
+    for _attempt in 0..2 {
+        let (_, outcome) = run_job(&library.transcoder, &plan).await;
+        let [warning] = &outcome.finished.unwrap().warnings[..] else { panic!("not one warning") };
+        assert_eq!(warning.code, WarningCode::LeftoverFiles);
+        assert!(warning.message.contains(": 360p.mp4. "), "{warning:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_listing_says_which_objects_are_archived_or_restored() {
+    let restores = [
+        "",
+        "<RestoreStatus><IsRestoreInProgress>true</IsRestoreInProgress></RestoreStatus>",
+        "<RestoreStatus><RestoreExpiryDate>2030-01-01T00:00:00Z</RestoreExpiryDate></RestoreStatus>",
+    ];
+    let contents = restores.map(|restore| {
+        format!("<Contents><Key>a</Key><StorageClass>GLACIER</StorageClass>{restore}</Contents>")
+    });
+    let body = format!("<ListBucketResult>{}</ListBucketResult>", contents.concat());
+
+    let objects = connect(serve(200, &body).await).await.list("archive", "").await.unwrap();
+    assert!(objects.iter().all(|object| object.storage_class == "GLACIER"));
+    assert!(objects.iter().map(|object| object.is_restored).eq([false, false, true]));
 }
 
 #[tokio::test]
@@ -259,7 +300,8 @@ async fn an_output_that_is_written_in_parts_is_delivered_when_it_is_complete() {
     let (staged, _) = client.get("results", &keys::staged(&plan.job, "video.mp4")).await.unwrap();
     let (delivered, _) = client.get("site", &format!("video/{NAME}/video.mp4")).await.unwrap();
     assert!(delivered == staged);
-    assert_eq!(library.fetch_content_type("video.mp4").await, "video/mp4");
+    assert_eq!(library.fetch_header("video.mp4", "content-type").await, "video/mp4");
+    assert_eq!(library.fetch_header("video.mp4", "cache-control").await, "no-cache");
 }
 
 #[tokio::test]
@@ -370,7 +412,7 @@ async fn captions_are_delivered_with_their_video() {
     let key = format!("video/{NAME}/captions.vtt");
     let (webvtt, _) = library.client.get("site", &key).await.unwrap();
     assert!(String::from_utf8_lossy(&webvtt).contains("Hello."));
-    assert_eq!(library.fetch_content_type("captions.vtt").await, "text/vtt");
+    assert_eq!(library.fetch_header("captions.vtt", "content-type").await, "text/vtt");
 }
 
 #[tokio::test]

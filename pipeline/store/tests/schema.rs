@@ -13,7 +13,7 @@ use vp_jobs::tasks::{Outcome, Progress, RETRY_LIMITS, Request, Segment, Task, Ta
 use vp_jobs::trace::{Trace, TracePage};
 use vp_jobs::{Plan, keys};
 use vp_media::package::hls;
-use vp_store::batches::{self, Batch, BatchProgress, ItemFailure, ItemPage};
+use vp_store::batches::{self, Batch, BatchProgress, ItemFailure, ItemPage, ItemWarnings};
 use vp_store::web::{self, outbox, quota, settings, streams, tokens, users};
 use vp_store::{driver, recipes, status};
 
@@ -23,7 +23,8 @@ type DriverRecords = (
     (status::BrokerList, driver::Fallback, driver::CheckpointOwner, driver::CheckpointSeed),
 );
 /// The records with which the driver feeds batches.
-type BatchRecords = (Batch, ItemPage, BatchProgress, ItemFailure, Reference, CancelRequest);
+type BatchRecords =
+    (Batch, ItemPage, BatchProgress, ItemFailure, ItemWarnings, Reference, CancelRequest);
 /// The web app validates these too, but also builds them, so a field with a default stays optional.
 type JobRecords = (Submitted, Plan, JobResult, Closed);
 /// The records that the web app uses.

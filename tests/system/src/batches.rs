@@ -12,7 +12,8 @@ use crate::{Region, barrier::Barrier, jobs::JOB_LIMIT, wait_until};
 /// This is the first item, and is long enough to be split into chunks.
 const LONG: &str = "a long one.mkv";
 const ODD: &str = "b/-ü+%41 #?&'.mkv";
-const NO_VIDEO: &str = "notes.txt";
+const NO_VIDEO: &str = "notes.mkv";
+const SIDECAR: &str = "notes.txt";
 const REPLACED: &str = "replaced.mkv";
 const ITEMS: u64 = 4;
 const START: [&str; 5] = ["batch", "start", "s3://archive/library/", "--to", "s3://site/library/"];
@@ -26,6 +27,7 @@ pub fn check_batch(
     put_source(region, LONG, generate_video(20)?)?;
     put_source(region, ODD, generate_video(1)?)?;
     put_source(region, NO_VIDEO, b"This is no video.".into())?;
+    put_source(region, SIDECAR, b"This is a sidecar.".into())?;
     put_source(region, REPLACED, generate_video(1)?)?;
     check_estimate(region)?;
 
@@ -46,6 +48,7 @@ pub fn check_batch(
     let status = wait_until_done(region, &batch)?;
     let failures = &status["failures"];
     ensure!(status["done"] == 2 && status["failed"] == 2, "{status}");
+    ensure!(status["ignored"] == 1 && status["warned"] == 0, "{status}");
     ensure!(failures[0]["name"] == NO_VIDEO && failures[1]["name"] == REPLACED, "{status}");
     ensure!(failures[1]["reason"].to_string().contains("or replaced"), "{status}");
     ensure!(status["cpu_s"].as_f64() > Some(0.0), "{status}");

@@ -1,9 +1,10 @@
 //! The options of `batch`.
 
 use clap::{Args, Subcommand};
+use glob::Pattern;
 use vp_jobs::location::Location;
 
-/// A batch is shown with this many of its failures, unless the user asks for more.
+/// A batch is shown with this many failures and warnings, unless the user asks for more.
 pub const DEFAULT_FAILURES: usize = 20;
 
 #[derive(Debug, Subcommand)]
@@ -12,16 +13,21 @@ pub enum BatchCommand {
     Start(BatchStartArguments),
     /// List the batches, newest first
     List,
-    /// Show a batch's progress, rate, time left and failures
+    /// Show a batch's progress, rate, time left, failures and warnings
     Show {
         /// Batch id (or an unambiguous prefix)
         batch: String,
         /// Wait until the batch has ended
         #[arg(short, long)]
         wait: bool,
-        /// Number of failures to list
+        /// Number of failures, and of videos with warnings, to list
         #[arg(long, value_name = "N", default_value_t = DEFAULT_FAILURES)]
         failures: usize,
+    },
+    /// Print CSV with one line for each file under a batch's source
+    Report {
+        /// Batch id (or an unambiguous prefix)
+        batch: String,
     },
     /// Stop a batch; what it has delivered stays
     Cancel {
@@ -45,6 +51,12 @@ pub struct BatchStartArguments {
     /// Recipe that says which outputs to make
     #[arg(short, long, default_value = "web", value_name = "NAME")]
     pub recipe: String,
+    /// Take only the files or directories that match, such as '*.mov'; can be repeated
+    #[arg(long, value_name = "GLOB")]
+    pub include: Vec<Pattern>,
+    /// Ignore the files or directories that match, such as 'raw/'; can be repeated
+    #[arg(long, value_name = "GLOB")]
+    pub exclude: Vec<Pattern>,
     /// Start without an estimate, and without asking
     #[arg(short, long)]
     pub yes: bool,

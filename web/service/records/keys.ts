@@ -117,6 +117,12 @@ export const keys = {
   // Holds the `ItemFailure` of the item with this number.
   batch_failure: (batch: string, number: string) =>
     `batch-state/${batch}/failures/${number}`,
+  // Holds the `ItemWarnings` of the item with this number, if it has any.
+  batch_warnings: (batch: string, number: string) =>
+    `batch-state/${batch}/warnings/${number}`,
+  // Holds a list of `Omitted` objects. Pages are numbered from 0.
+  batch_omitted: (batch: string, page: string) =>
+    `batch-state/${batch}/omitted/${page}`,
   // Exists if somebody has asked to cancel the batch.
   batch_cancel: (batch: string) =>
     `batch-state/${batch}/cancel`,

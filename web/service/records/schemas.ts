@@ -93,6 +93,7 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       "reason_code": {"anyOf": [{"$ref": "#/$defs/ReasonCode"}, {"type": "null"}]},
       "state": {"$ref": "#/$defs/State"},
       "video": {"anyOf": [{"$ref": "#/$defs/VideoSummary"}, {"type": "null"}]},
+      "warnings": {"items": {"$ref": "#/$defs/JobWarning"}, "type": "array"},
     },
     "required": ["job", "state", "generation", "closed_unix_ms"],
     "type": "object",
@@ -199,8 +200,14 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       "reason_code": {"anyOf": [{"$ref": "#/$defs/ReasonCode"}, {"type": "null"}]},
       "state": {"$ref": "#/$defs/State"},
       "video": {"anyOf": [{"$ref": "#/$defs/VideoSummary"}, {"type": "null"}]},
+      "warnings": {"items": {"$ref": "#/$defs/JobWarning"}, "type": "array"},
     },
     "required": ["job", "state", "generation"],
+    "type": "object",
+  },
+  "JobWarning": {
+    "properties": {"code": {"$ref": "#/$defs/WarningCode"}, "message": {"type": "string"}},
+    "required": ["code", "message"],
     "type": "object",
   },
   "Lifecycle": {
@@ -498,6 +505,17 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     },
     "required": ["frames", "duration_s"],
     "type": "object",
+  },
+  "WarningCode": {
+    "oneOf": [
+      {"enum": ["audio_left_out", "subtitles_left_out", "loudness_missed"], "type": "string"},
+      {"const": "truncated", "type": "string"},
+      {"const": "damaged_track", "type": "string"},
+      {"const": "damaged_timestamps", "type": "string"},
+      {"const": "no_captions", "type": "string"},
+      {"const": "live_input_lost", "type": "string"},
+      {"const": "leftover_files", "type": "string"},
+    ],
   },
   "WebSettings": {
     "additionalProperties": false,

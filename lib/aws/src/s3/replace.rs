@@ -15,6 +15,7 @@ pub struct Replacement<'a> {
     /// The ETag that the object must still have, or `None` if it must not exist.
     pub old_etag: Option<&'a str>,
     pub content_type: &'a str,
+    pub cache_control: &'a str,
     pub metadata: BTreeMap<String, String>,
 }
 
@@ -39,10 +40,26 @@ impl ObjectStore {
             .set_if_match(target.if_match())
             .set_if_none_match(target.if_none_match())
             .content_type(target.content_type)
+            .cache_control(target.cache_control)
             .set_metadata(Some(target.metadata.clone().into_iter().collect()))
             .body(body.into());
         let response = request.customize().config_override(with_body_timeout()).send().await;
         response.map(drop).map_err(|error| classify(target.bucket, target.key, error))
+    }
+
+    /// Begins a multipart upload for [`Self::replace_with_parts`], and returns its id.
+    pub async fn begin_replacement(&self, target: &Replacement<'_>) -> Result<String, StoreError> {
+        let request = self
+            .client
+            .create_multipart_upload()
+            .bucket(target.bucket)
+            .key(target.key)
+            .content_type(target.content_type)
+            .cache_control(target.cache_control)
+            .set_metadata(Some(target.metadata.clone().into_iter().collect()));
+        let response = request.send().await;
+        let upload = response.map_err(|error| classify(target.bucket, target.key, error))?;
+        Ok(upload.upload_id.unwrap_or_default())
     }
 
     /// Writes the object by completing a multipart upload, whose parts have these ETags.

@@ -33,6 +33,8 @@ pub enum WarningCode {
     NoCaptions,
     /// The recording of a broadcast lacks something that the publisher has sent.
     LiveInputLost,
+    /// The directory to which a batch has delivered also holds files of an earlier delivery.
+    LeftoverFiles,
 }
 
 /// Something that the outputs of a job lack, or that vp had to guess.

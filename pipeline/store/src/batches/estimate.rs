@@ -10,6 +10,7 @@ use vp_jobs::{JobId, Plan, keys};
 
 use super::records::Batch;
 use super::sampling::{Stratum, Total, extrapolate, stratify};
+use super::selection::Selection;
 use super::start::Draft;
 use super::status::{Status, wait_until_ended};
 use super::storage::{self, CONCURRENT_REQUESTS};
@@ -21,6 +22,9 @@ use crate::store::Store;
 pub struct Estimate {
     pub total: usize,
     pub skipped: u64,
+    pub ignored: u64,
+    /// The names of the items that will fail unless they are restored from Glacier.
+    pub archived: Vec<String>,
     pub bytes: u64,
     pub sampled: usize,
     /// The CPU time that the sample itself has taken.
@@ -28,7 +32,9 @@ pub struct Estimate {
     pub cpu_s: f64,
     pub margin_s: f64,
     pub workers: Option<Workers>,
+    /// The price of the CPU time and of the retrieval.
     pub dollars: Option<f64>,
+    pub retrieval_dollars: f64,
     /// How long the batch takes if the largest number of workers do nothing else.
     pub min_duration_s: Option<f64>,
     pub failures: Vec<SampleFailure>,
@@ -65,10 +71,10 @@ pub struct Sample<'a> {
 
 impl<'a> Sample<'a> {
     pub async fn start(store: &Store, draft: &'a Draft, size: usize) -> Result<Self, Error> {
-        let strata = stratify(&draft.items, size);
+        let strata = stratify(&draft.selection.items, size);
         let chosen: Vec<_> = strata.iter().map(|stratum| stratum.representative.clone()).collect();
         let batch = Batch { is_sample: true, ..draft.batch.clone() };
-        let id = storage::create(store, batch, &chosen).await?.id;
+        let id = storage::create(store, batch, &chosen, &[]).await?.id;
         Ok(Self { id, draft, strata })
     }
 
@@ -84,10 +90,16 @@ impl<'a> Sample<'a> {
         let numbers = stream::iter(0..strata.len() as u64);
         let reads = numbers.map(|number| read_measurement(store, id, number));
         let measurements: Vec<_> = reads.buffered(CONCURRENT_REQUESTS).try_collect().await?;
+
+        let Selection { items, omitted, archived, retrieval_dollars } = &draft.selection;
+        let skipped = storage::count_skipped(omitted);
         Ok(Estimate {
-            total: draft.items.len(),
-            skipped: draft.batch.skipped,
-            bytes: draft.items.iter().map(|item| item.size).sum(),
+            total: items.len(),
+            skipped,
+            ignored: omitted.len() as u64 - skipped,
+            archived: archived.clone(),
+            retrieval_dollars: *retrieval_dollars,
+            bytes: items.iter().map(|item| item.size).sum(),
             workers: read_workers(store).await,
             ..Estimate::from_measurements(strata, &measurements)
         })
@@ -149,7 +161,8 @@ impl Estimate {
     /// `max_vcpus` are those of the largest number of workers.
     pub fn set_price(&mut self, dollars_per_vcpu_hour: f64, max_vcpus: f64) {
         if !self.has_only_failures() {
-            self.dollars = Some(self.cpu_s / 3600.0 * dollars_per_vcpu_hour);
+            let cpu_dollars = self.cpu_s / 3600.0 * dollars_per_vcpu_hour;
+            self.dollars = Some(cpu_dollars + self.retrieval_dollars);
             self.min_duration_s = (max_vcpus > 0.0).then(|| self.cpu_s / max_vcpus);
         }
     }

@@ -2,7 +2,11 @@
 //! on its records alone, and the driver does the rest (`pipeline/driver/vpdriver/feeder.py`).
 
 mod estimate;
+mod filter;
+mod outcomes;
 mod records;
+mod report;
+mod retrieval;
 mod sampling;
 mod selection;
 mod start;
@@ -10,8 +14,11 @@ mod status;
 mod storage;
 
 pub use estimate::{Estimate, Sample, SampleFailure, Workers};
+pub use filter::Filter;
+pub use outcomes::SourceState;
 pub use records::*;
-pub use selection::advise_on_damage;
+pub use report::{ReportLine, read_report};
+pub use selection::{Selection, advise_on_damage};
 pub use start::Draft;
-pub use status::{BatchState, Status, list, read_status, wait_until_ended};
+pub use status::{BatchState, Status, VideoWarning, list, read_status, wait_until_ended};
 pub use storage::{cancel, delete, find_id};

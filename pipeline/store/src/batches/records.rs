@@ -4,8 +4,9 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use vp_jobs::location::Location;
+use vp_media::model::warning::Warning;
 
-/// Each [`ItemPage`] but the last has this many items.
+/// Each page of items or of [`Omitted`] objects but the last has this many.
 pub const ITEMS_PER_PAGE: u64 = 1000;
 /// A batch stops after this many jobs in a row have failed on workers, because a fault that affects
 /// all of them would otherwise cost as much as the whole batch.
@@ -26,6 +27,10 @@ pub struct Batch {
     pub bytes: u64,
     /// The number of objects that are no items, because earlier batches have delivered them.
     pub skipped: u64,
+    /// So many of the skipped objects were delivered with warnings.
+    pub skipped_warned: u64,
+    /// The number of objects that are no items because of their names.
+    pub ignored: u64,
     /// A sample only measures the CPU time for an estimate, and delivers nothing.
     pub is_sample: bool,
     pub estimated_cpu_s: Option<f64>,
@@ -58,6 +63,8 @@ pub struct BatchProgress {
     pub open_items: Vec<u64>,
     pub cancelled_items: Vec<u64>,
     pub done: u64,
+    /// So many of the items that are done have an `ItemWarnings`.
+    pub warned: u64,
     pub failed: u64,
     /// The number of jobs that have failed on workers since the last one that is done.
     pub consecutive_failures: u64,
@@ -76,4 +83,37 @@ pub struct ItemFailure {
     pub name: String,
     pub job: String,
     pub reason: String,
+}
+
+/// The warnings of an item that is done. They outlive the records of the job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ItemWarnings {
+    pub name: String,
+    pub job: String,
+    pub warnings: Vec<Warning>,
+}
+
+/// An object under a batch's source that is no item. Those with warnings are stored first, so that
+/// they can be shown without reading all pages.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Omitted {
+    pub name: String,
+    pub size: u64,
+    pub cause: Cause,
+    /// The job that has delivered the object.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<String>,
+    /// The warnings of that job.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Warning>,
+}
+
+/// Why an object is no item. It counts as *skipped* if it is delivered, and else as *ignored*.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Cause {
+    Delivered,
+    Hidden,
+    Sidecar,
+    Excluded,
 }

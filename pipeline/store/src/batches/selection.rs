@@ -6,27 +6,73 @@
 use std::collections::HashMap;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use vp_aws::s3::StoreError;
-use vp_jobs::keys;
+use vp_aws::s3::{Listed, StoreError};
+use vp_jobs::JobId;
 use vp_jobs::location::Location;
-use vp_jobs::records::State;
 
-use super::records::{Batch, ListedItem};
+use super::filter::Filter;
+use super::outcomes::{Outcomes, SourceState};
+use super::records::{Batch, Cause, ItemWarnings, ListedItem, Omitted};
+use super::retrieval;
 use super::storage::{self, CONCURRENT_REQUESTS};
 use crate::error::Error;
 use crate::store::Store;
 
+/// The objects under a source.
+#[derive(Default)]
 pub struct Selection {
     pub items: Vec<ListedItem>,
-    pub skipped: u64,
+    pub omitted: Vec<Omitted>,
+    /// The names of the items that will fail unless they are restored from Glacier.
+    pub archived: Vec<String>,
+    /// What S3 will charge for reading the items.
+    pub retrieval_dollars: f64,
+}
+
+/// An object under the source.
+struct Candidate {
+    item: ListedItem,
+    is_archived: bool,
+    retrieval_dollars: f64,
+}
+
+impl Candidate {
+    fn new(name: &str, object: &Listed) -> Self {
+        Self {
+            item: ListedItem {
+                name: name.to_owned(),
+                etag: object.etag.clone(),
+                size: object.size,
+            },
+            is_archived: retrieval::is_archived(object),
+            retrieval_dollars: retrieval::estimate_dollars(object),
+        }
+    }
+
+    fn omit(&self, cause: Cause) -> Omitted {
+        let ListedItem { name, size, .. } = &self.item;
+        Omitted { name: name.clone(), size: *size, cause, job: None, warnings: Vec::new() }
+    }
+}
+
+impl Selection {
+    fn add_item(&mut self, candidate: Candidate) {
+        if candidate.is_archived {
+            self.archived.push(candidate.item.name.clone());
+        }
+        self.retrieval_dollars += candidate.retrieval_dollars;
+        self.items.push(candidate.item);
+    }
 }
 
 /// The last job that could write to a directory of the destination.
 struct LastJob<'a> {
     batch: &'a Batch,
+    number: u64,
     item: ListedItem,
     /// A job that is not done may still have replaced some of the files.
-    state: State,
+    state: SourceState,
+    warnings_key: Option<String>,
 }
 
 impl LastJob<'_> {
@@ -36,7 +82,7 @@ impl LastJob<'_> {
     }
 
     fn has_delivered(&self, draft: &Batch, item: &ListedItem) -> bool {
-        self.state == State::Done
+        self.state == SourceState::Done
             && self.has_same_content(item)
             && self.batch.recipe_fingerprint == draft.recipe_fingerprint
     }
@@ -52,39 +98,60 @@ impl LastJob<'_> {
 type History<'a> = HashMap<String, LastJob<'a>>;
 
 /// `earlier` must include the batches whose destinations overlap that of `draft`, oldest first.
-pub async fn select(store: &Store, draft: &Batch, earlier: &[Batch]) -> Result<Selection, Error> {
+pub async fn select(
+    store: &Store,
+    draft: &Batch,
+    earlier: &[Batch],
+    filter: &Filter,
+) -> Result<Selection, Error> {
     let mut history = History::new();
     for batch in earlier.iter().filter(|batch| batch.destination.overlaps(&draft.destination)) {
         let jobs = read_jobs(store, batch).await;
         history.extend(jobs.map_err(|error| advise_on_damage(&batch.id, error))?);
     }
 
-    let mut items = Vec::new();
+    let mut selection = Selection::default();
     let mut delivered = Vec::new();
     let mut failed = Vec::new();
-    for item in list_source(store, &draft.source).await? {
+    for candidate in list_source(store, &draft.source).await? {
+        let item = &candidate.item;
+        if let Some(cause) = filter.find_cause(&item.name) {
+            selection.omitted.push(candidate.omit(cause));
+            continue;
+        }
+
         let directory = draft.destination.join(&item.name);
         match history.get(&directory.prefix) {
-            Some(job) if job.has_delivered(draft, &item) => delivered.push(item),
-            Some(job) if job.has_other_video(draft, &item) => {
+            Some(job) if job.has_delivered(draft, item) => delivered.push((candidate, job)),
+            Some(job) if job.has_other_video(draft, item) => {
                 require_empty(store, &directory, job).await?;
-                items.push(item);
+                selection.add_item(candidate);
             }
-            Some(job) if job.state == State::Failed => {
-                failed.push((job.batch.started_unix_ms, item));
+            Some(job) if job.state == SourceState::Failed => {
+                failed.push((job.batch.started_unix_ms, candidate));
             }
-            _ => items.push(item),
+            _ => selection.add_item(candidate),
         }
     }
 
-    let deleted = find_deleted_results(store, &draft.destination, &delivered).await?;
-    let skipped = (delivered.len() - deleted.len()) as u64;
-    items.extend(deleted);
+    let checks = stream::iter(&delivered)
+        .map(|(candidate, job)| skip_if_results_exist(store, &draft.destination, candidate, job));
+    let skips: Vec<_> = checks.buffered(CONCURRENT_REQUESTS).try_collect().await?;
+    for ((candidate, _), skip) in delivered.into_iter().zip(skips) {
+        match skip {
+            Some(skipped) => selection.omitted.push(skipped),
+            None => selection.add_item(candidate),
+        }
+    }
+
     // These come last, because a long run of failures stops a batch. They take turns, so that those
     // that always fail cannot keep the others from being retried.
     failed.sort_by_key(|(tried_unix_ms, _)| *tried_unix_ms);
-    items.extend(failed.into_iter().map(|(_, item)| item));
-    Ok(Selection { items, skipped })
+    for (_, candidate) in failed {
+        selection.add_item(candidate);
+    }
+    selection.omitted.sort_by_key(|object| object.warnings.is_empty());
+    Ok(selection)
 }
 
 /// Keeps `2020/intro.mp4` from replacing the results of `2019/intro.mp4`.
@@ -107,43 +174,33 @@ async fn is_empty(store: &Store, directory: &Location) -> Result<bool, StoreErro
     Ok(store.objects.list_first(&directory.bucket, &directory.prefix, 1).await?.is_empty())
 }
 
-async fn list_source(store: &Store, source: &Location) -> Result<Vec<ListedItem>, Error> {
-    let mut items = Vec::new();
+async fn list_source(store: &Store, source: &Location) -> Result<Vec<Candidate>, Error> {
+    let mut candidates = Vec::new();
     for object in store.objects.list(&source.bucket, &source.prefix).await? {
         // S3's console stores a directory as an empty object.
         let is_directory = object.key.ends_with('/') && object.size == 0;
         if !is_directory && let Some(name) = object.key.strip_prefix(&source.prefix) {
-            items.push(ListedItem { name: name.to_owned(), etag: object.etag, size: object.size });
+            candidates.push(Candidate::new(name, &object));
         }
     }
 
-    if items.is_empty() {
+    if candidates.is_empty() {
         let advice = "name the directory that holds the videos, not a single file";
         return Err(Error::refused(format!("there is nothing under {source}"), advice));
     }
-    Ok(items)
+    Ok(candidates)
 }
 
 async fn read_jobs<'a>(store: &Store, batch: &'a Batch) -> Result<History<'a>, StoreError> {
-    let progress = storage::read_progress(store, &batch.id).await?;
-    let items = storage::read_items(store, batch, progress.next_item).await?;
-    let failed = storage::list_failed(store, batch).await?;
-    if (failed.len() as u64) < progress.failed {
-        // Those items would pass for delivered.
-        return Err(storage::explain_missing(store, &keys::batch_failure(&batch.id, "")));
-    }
-    let unfinished = [progress.open_items, progress.cancelled_items].concat();
+    let outcomes = Outcomes::read(store, batch).await?;
+    let items = storage::read_items(store, batch, outcomes.progress.next_item).await?;
 
     let mut history = History::new();
     for (number, item) in (0..).zip(items) {
-        let state = if failed.contains(&number) {
-            State::Failed
-        } else if unfinished.contains(&number) {
-            State::Cancelled
-        } else {
-            State::Done
-        };
-        history.insert(batch.destination.join(&item.name).prefix, LastJob { batch, item, state });
+        let directory = batch.destination.join(&item.name);
+        let state = outcomes.state(number);
+        let warnings_key = outcomes.warning_keys.get(&number).cloned();
+        history.insert(directory.prefix, LastJob { batch, number, item, state, warnings_key });
     }
     Ok(history)
 }
@@ -157,15 +214,22 @@ pub fn advise_on_damage(id: &str, error: StoreError) -> Error {
 }
 
 /// Asks for each directory separately, because the destination may hold far more than the results.
-async fn find_deleted_results(
+/// The warnings are copied, because they stay true for as long as those results are kept.
+async fn skip_if_results_exist(
     store: &Store,
     destination: &Location,
-    delivered: &[ListedItem],
-) -> Result<Vec<ListedItem>, StoreError> {
-    let checks = stream::iter(delivered).map(|item| async move {
-        let is_deleted = is_empty(store, &destination.join(&item.name)).await?;
-        Ok::<_, StoreError>(is_deleted.then(|| item.clone()))
-    });
-    let deleted: Vec<_> = checks.buffered(CONCURRENT_REQUESTS).try_collect().await?;
-    Ok(deleted.into_iter().flatten().collect())
+    candidate: &Candidate,
+    job: &LastJob<'_>,
+) -> Result<Option<Omitted>, Error> {
+    if is_empty(store, &destination.join(&candidate.item.name)).await? {
+        return Ok(None);
+    }
+
+    let mut skipped = candidate.omit(Cause::Delivered);
+    skipped.job = Some(JobId::from_batch(&job.batch.id, job.number).to_string());
+    if let Some(key) = &job.warnings_key {
+        let record = storage::require::<ItemWarnings>(store, key).await;
+        skipped.warnings = record.map_err(|error| advise_on_damage(&job.batch.id, error))?.warnings;
+    }
+    Ok(Some(skipped))
 }

@@ -4,8 +4,9 @@ use vp_jobs::keys::BATCH_ACCESS;
 use vp_jobs::location::{BatchAccess, Location};
 use vp_jobs::recipe::fingerprint;
 
-use super::records::{Batch, ListedItem};
-use super::selection::{self, advise_on_damage};
+use super::filter::Filter;
+use super::records::Batch;
+use super::selection::{self, Selection, advise_on_damage};
 use super::status::{self, BatchState, Status};
 use super::storage;
 use crate::error::Error;
@@ -16,7 +17,7 @@ use crate::store::Store;
 /// A batch of which nothing is stored yet.
 pub struct Draft {
     pub batch: Batch,
-    pub items: Vec<ListedItem>,
+    pub selection: Selection,
     /// What these earlier batches have done is ignored.
     pub damaged: Vec<Damaged>,
     /// The batches that have used the same directories, oldest first.
@@ -41,14 +42,12 @@ impl Draft {
             protect_source(other, destination)?;
             require_ended(store, other, &progress).await?;
         }
-        Ok(Self { batch, items: Vec::new(), damaged, earlier })
+        Ok(Self { batch, selection: Selection::default(), damaged, earlier })
     }
 
-    /// Lists the source, without what earlier batches have delivered.
-    pub async fn select_items(&mut self, store: &Store) -> Result<(), Error> {
-        let selection = selection::select(store, &self.batch, &self.earlier).await?;
-        self.items = selection.items;
-        self.batch.skipped = selection.skipped;
+    /// Lists the source, and sets aside what is ignored or what earlier batches have delivered.
+    pub async fn select_items(&mut self, store: &Store, filter: &Filter) -> Result<(), Error> {
+        self.selection = selection::select(store, &self.batch, &self.earlier, filter).await?;
         Ok(())
     }
 
@@ -57,7 +56,8 @@ impl Draft {
         if list_related(store, &self.batch).await?.records != self.earlier {
             return Err(explain_conflict());
         }
-        let batch = storage::create(store, self.batch, &self.items).await?;
+        let Selection { items, omitted, .. } = &self.selection;
+        let batch = storage::create(store, self.batch, items, omitted).await?;
 
         // Two commands can pass that check together, but at least one then sees the other's batch.
         let related = list_related(store, &batch).await?.records;
@@ -143,6 +143,8 @@ async fn draft_batch(
         item_count: 0,
         bytes: 0,
         skipped: 0,
+        skipped_warned: 0,
+        ignored: 0,
         is_sample: false,
         estimated_cpu_s: None,
         started_unix_ms: 0,

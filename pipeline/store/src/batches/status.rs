@@ -8,8 +8,9 @@ use serde::Serialize;
 use vp_aws::s3::StoreError;
 use vp_common::clock::unix_ms;
 use vp_jobs::{JobId, keys};
+use vp_media::model::warning::Warning;
 
-use super::records::{Batch, BatchProgress, ItemFailure, MAX_CONSECUTIVE_FAILURES};
+use super::records::{Batch, BatchProgress, ItemFailure, ItemWarnings, MAX_CONSECUTIVE_FAILURES};
 use super::storage::{self, CONCURRENT_REQUESTS};
 use crate::jobs;
 use crate::listing::{Damaged, Listing};
@@ -44,6 +45,15 @@ impl fmt::Display for BatchState {
     }
 }
 
+/// One warning about a video that is delivered.
+#[derive(Debug, Serialize)]
+pub struct VideoWarning {
+    pub name: String,
+    pub job: String,
+    #[serde(flatten)]
+    pub warning: Warning,
+}
+
 /// The output of `vpctl batch show`.
 #[derive(Debug, Serialize)]
 pub struct Status {
@@ -54,7 +64,7 @@ pub struct Status {
     pub source: String,
     pub destination: String,
     pub recipe: String,
-    /// The sum of the next five counts, so it leaves out what was skipped.
+    /// The sum of the next five counts, so it leaves out what was skipped or ignored.
     pub total: u64,
     pub done: u64,
     pub failed: u64,
@@ -63,6 +73,9 @@ pub struct Status {
     /// The number of items that have no job.
     pub waiting: u64,
     pub skipped: u64,
+    pub ignored: u64,
+    /// So many of the videos that are done or skipped have warnings.
+    pub warned: u64,
     pub bytes: u64,
     pub done_bytes: u64,
     pub cpu_s: f64,
@@ -72,6 +85,7 @@ pub struct Status {
     pub videos_per_hour: Option<f64>,
     pub left_s: Option<u64>,
     pub failures: Vec<ItemFailure>,
+    pub warnings: Vec<VideoWarning>,
     /// This status leaves out these records.
     #[serde(skip)]
     pub damaged: Vec<Damaged>,
@@ -102,6 +116,8 @@ impl Status {
             open: progress.open_items.len() as u64,
             waiting: batch.item_count.saturating_sub(progress.next_item),
             skipped: batch.skipped,
+            ignored: batch.ignored,
+            warned: progress.warned + batch.skipped_warned,
             bytes: batch.bytes,
             done_bytes: progress.done_bytes,
             cpu_s: progress.cpu_s,
@@ -111,6 +127,7 @@ impl Status {
             videos_per_hour: has_rate.then(|| progress.done as f64 * 3600.0 / elapsed_s),
             left_s: (has_rate && state == BatchState::Running).then_some(left_s.ceil() as u64),
             failures: Vec::new(),
+            warnings: Vec::new(),
             damaged: Vec::new(),
         }
     }
@@ -121,7 +138,7 @@ impl Status {
     }
 }
 
-/// Lists the batches, newest first and without their failures.
+/// Lists the batches, newest first and without their failures and warnings.
 pub async fn list(store: &Store) -> Result<Listing<Status>, StoreError> {
     let batches = storage::list(store).await?;
     let reads = stream::iter(batches.records.iter().rev()).map(|batch| read(store, batch, 0));
@@ -150,23 +167,19 @@ pub async fn wait_until_ended(
     }
 }
 
-/// Reads the status of a batch, with up to `max_failures` of its failures.
-pub async fn read_status(
-    store: &Store,
-    id: &str,
-    max_failures: usize,
-) -> Result<Status, StoreError> {
-    read(store, &storage::require(store, &keys::batch(id)).await?, max_failures).await
+/// Reads the status of a batch, with up to `limit` failures and as many videos with warnings.
+pub async fn read_status(store: &Store, id: &str, limit: usize) -> Result<Status, StoreError> {
+    read(store, &storage::require(store, &keys::batch(id)).await?, limit).await
 }
 
-pub async fn read(store: &Store, batch: &Batch, max_failures: usize) -> Result<Status, StoreError> {
+pub async fn read(store: &Store, batch: &Batch, limit: usize) -> Result<Status, StoreError> {
     let Store { objects, results, .. } = store;
     // The marker is read first, because the progress is final once the marker is gone.
     let is_open = storage::is_open(store, &batch.id).await?;
     let is_cancelled = objects.find(results, &keys::batch_cancel(&batch.id)).await?.is_some();
 
     let prefix = keys::batch_failure(&batch.id, "");
-    let mut failures = storage::read_first(store, &prefix, max_failures).await?;
+    let mut failures = storage::read_first(store, &prefix, limit).await?;
     let progress = match storage::read_progress(store, &batch.id).await {
         // The driver replaces a damaged record of an open batch, by counting again.
         progress if is_open => failures.skip_damaged(progress.map(Some))?.unwrap_or_default(),
@@ -183,13 +196,40 @@ pub async fn read(store: &Store, batch: &Batch, max_failures: usize) -> Result<S
     };
     let mut status = Status::new(batch, &progress, state, unix_ms());
     status.failures = failures.records;
-    status.damaged = failures.damaged;
+    let warnings = read_warnings(store, batch, limit).await?;
+    status.warnings = warnings.records;
+    status.damaged = [failures.damaged, warnings.damaged].concat();
 
     let changed_unix_ms = progress.updated_unix_ms.max(batch.started_unix_ms);
     if is_open && unix_ms().saturating_sub(changed_unix_ms) > WAITING_AFTER_MS {
         status.reason = Box::pin(explain_wait(store, batch, &progress)).await?;
     }
     Ok(status)
+}
+
+/// Reads the warnings of up to `limit` videos: first of the items, and then of skipped videos.
+async fn read_warnings(
+    store: &Store,
+    batch: &Batch,
+    limit: usize,
+) -> Result<Listing<VideoWarning>, StoreError> {
+    let prefix = keys::batch_warnings(&batch.id, "");
+    let mut videos = storage::read_first::<ItemWarnings>(store, &prefix, limit).await?;
+
+    let skipped_count = batch.skipped_warned.min((limit - videos.records.len()) as u64);
+    let skipped = storage::read_omitted(store, batch, skipped_count).await;
+    for object in videos.skip_damaged(skipped.map(Some))?.unwrap_or_default() {
+        let job = object.job.unwrap_or_default();
+        videos.records.push(ItemWarnings { name: object.name, job, warnings: object.warnings });
+    }
+
+    let mut records = Vec::new();
+    for ItemWarnings { name, job, warnings } in videos.records {
+        for warning in warnings {
+            records.push(VideoWarning { name: name.clone(), job: job.clone(), warning });
+        }
+    }
+    Ok(Listing { records, damaged: videos.damaged })
 }
 
 /// Reads what holds up the oldest open job, which is the first one to get a core.
@@ -229,6 +269,8 @@ mod tests {
             item_count: 10,
             bytes: 1000,
             skipped: 0,
+            skipped_warned: 0,
+            ignored: 0,
             is_sample: false,
             estimated_cpu_s: None,
             started_unix_ms: 0,

@@ -1,14 +1,13 @@
 //! Reads and writes the records of batches (docs/reference/storage.md).
 
-use std::collections::BTreeSet;
-
 use futures::{StreamExt, TryStreamExt, stream};
+use serde::Serialize;
 use serde::de::DeserializeOwned;
 use vp_aws::s3::StoreError;
 use vp_common::clock::unix_ms;
 use vp_jobs::keys;
 
-use super::records::{Batch, BatchProgress, ITEMS_PER_PAGE, ItemPage, ListedItem};
+use super::records::{Batch, BatchProgress, Cause, ITEMS_PER_PAGE, ItemPage, ListedItem, Omitted};
 use crate::error::Error;
 use crate::listing::Listing;
 use crate::store::Store;
@@ -16,28 +15,31 @@ use crate::store::Store;
 pub const CONCURRENT_REQUESTS: usize = 32;
 const ID_BYTES: usize = 6;
 
-/// Starts a batch of these items, and returns `draft` with its id, size and time filled in.
+/// Starts a batch of these items, and returns `draft` with its id, counts and time filled in.
 pub async fn create(
     store: &Store,
     draft: Batch,
     items: &[ListedItem],
+    omitted: &[Omitted],
 ) -> Result<Batch, StoreError> {
     let Store { objects, results, .. } = store;
+    let skipped = count_skipped(omitted);
     let batch = Batch {
         id: hex::encode(&uuid::Uuid::new_v4().as_bytes()[..ID_BYTES]),
         item_count: items.len() as u64,
         bytes: items.iter().map(|item| item.size).sum(),
+        skipped,
+        skipped_warned: omitted.iter().filter(|object| !object.warnings.is_empty()).count() as u64,
+        ignored: omitted.len() as u64 - skipped,
         started_unix_ms: unix_ms(),
         ..draft
     };
 
-    let pages = (0..).zip(items.chunks(ITEMS_PER_PAGE as usize));
-    let writes = stream::iter(pages).map(|(number, items)| {
-        let key = keys::batch_items(&batch.id, number);
-        let page = ItemPage { items: items.to_vec() };
-        async move { objects.write_once(results, &key, &page).await.map(drop) }
-    });
-    writes.buffer_unordered(CONCURRENT_REQUESTS).try_collect::<()>().await?;
+    let page_size = ITEMS_PER_PAGE as usize;
+    let item_pages = items.chunks(page_size).map(|items| ItemPage { items: items.to_vec() });
+    write_pages(store, item_pages, |page| keys::batch_items(&batch.id, page)).await?;
+    write_pages(store, omitted.chunks(page_size), |page| keys::batch_omitted(&batch.id, page))
+        .await?;
     objects.write_once(results, &keys::batch(&batch.id), &batch).await?;
 
     // The marker comes last, because the driver begins as soon as it sees one.
@@ -45,6 +47,22 @@ pub async fn create(
         objects.put(results, &keys::open_batch(&batch.id), Vec::new().into(), "text/plain").await?;
     }
     Ok(batch)
+}
+
+pub fn count_skipped(omitted: &[Omitted]) -> u64 {
+    omitted.iter().filter(|object| object.cause == Cause::Delivered).count() as u64
+}
+
+async fn write_pages(
+    store: &Store,
+    pages: impl Iterator<Item: Serialize>,
+    name_page: impl Fn(u64) -> String,
+) -> Result<(), StoreError> {
+    let writes = stream::iter((0..).zip(pages)).map(|(number, page)| {
+        let key = name_page(number);
+        async move { store.objects.write_once(&store.results, &key, &page).await.map(drop) }
+    });
+    writes.buffer_unordered(CONCURRENT_REQUESTS).try_collect().await
 }
 
 /// Lists all batches other than samples, oldest first.
@@ -129,11 +147,18 @@ pub async fn read_items(
     Ok(items)
 }
 
-/// Lists the numbers of the items that have failed.
-pub async fn list_failed(store: &Store, batch: &Batch) -> Result<BTreeSet<u64>, StoreError> {
-    let prefix = keys::batch_failure(&batch.id, "");
-    let objects = store.objects.list(&store.results, &prefix).await?;
-    Ok(objects.iter().filter_map(|object| object.key.strip_prefix(&prefix)?.parse().ok()).collect())
+/// Reads the first `count` of the objects that are no items.
+pub async fn read_omitted(
+    store: &Store,
+    batch: &Batch,
+    count: u64,
+) -> Result<Vec<Omitted>, StoreError> {
+    let reads = stream::iter(0..count.div_ceil(ITEMS_PER_PAGE)).map(|number| async move {
+        require::<Vec<Omitted>>(store, &keys::batch_omitted(&batch.id, number)).await
+    });
+    let mut omitted = reads.buffered(CONCURRENT_REQUESTS).try_concat().await?;
+    omitted.truncate(count as usize);
+    Ok(omitted)
 }
 
 /// Reads the first `limit` records whose keys begin with `prefix`.

@@ -14,6 +14,9 @@ use super::s3_store::{S3Store, classify_external};
 
 /// The entry in a delivered file's metadata that holds [`Output::sha256`].
 const SHA256_METADATA: &str = "vp-sha256";
+/// A later batch can replace any file under the same name, and a cached playlist would then point
+/// at the wrong bytes. With this, caches keep a file but ask whether it has changed.
+const CACHE_CONTROL: &str = "no-cache";
 const CONCURRENT_PARTS: usize = 8;
 
 #[async_trait]
@@ -44,6 +47,7 @@ impl Destinations for S3Store {
             key: &directory.key(&output.name),
             old_etag,
             content_type: &output.content_type,
+            cache_control: CACHE_CONTROL,
             metadata: [(SHA256_METADATA.to_owned(), output.sha256.clone())].into(),
         };
         let result = match output.part_bytes {
@@ -90,13 +94,13 @@ impl S3Store {
         record_key: &str,
         target: &Replacement<'_>,
     ) -> Result<String, StoreError> {
-        let Replacement { bucket, key, content_type, metadata, .. } = target;
+        let Replacement { bucket, key, .. } = target;
         loop {
             if let Some(upload_id) = self.client.read(&self.bucket, record_key).await? {
                 return Ok(upload_id);
             }
 
-            let upload_id = self.client.begin_upload(bucket, key, content_type, metadata).await?;
+            let upload_id = self.client.begin_replacement(target).await?;
             if self.client.write_once(&self.bucket, record_key, &upload_id).await? {
                 return Ok(upload_id);
             }

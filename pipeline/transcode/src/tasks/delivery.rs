@@ -9,6 +9,7 @@ use vp_jobs::location::Location;
 use vp_jobs::records::Output;
 use vp_jobs::tasks::{Finished, Outcome, Task};
 use vp_media::model::task::Work;
+use vp_media::model::warning::{Warning, WarningCode};
 
 use super::attempt::Attempt;
 use crate::failure::Failure;
@@ -20,6 +21,8 @@ const BEFORE_CAPTIONS_REPORT: &str = "before-captions";
 const UNDELIVERED_REPORT: &str = "undelivered";
 /// Each file may occupy `Transcoder::part_bytes` of memory.
 const CONCURRENT_FILES: usize = 4;
+/// The warning about leftover files names this many of them.
+const MAX_LEFTOVER_NAMES: usize = 10;
 
 /// Files are delivered in this order, so that none refers to one that is still missing.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -53,7 +56,12 @@ pub async fn deliver_if_finished(
     }
 
     match deliver(attempt, &finished.outputs, destination).await {
-        Ok(()) => outcome.finished = Some(Finished { outputs: Vec::new(), ..finished }),
+        Ok(leftovers) => {
+            if !leftovers.is_empty() {
+                finished.add_warning(warn_about_leftovers(&leftovers));
+            }
+            outcome.finished = Some(Finished { outputs: Vec::new(), ..finished });
+        }
         Err(Failure::Cancelled) => return Err(Failure::Cancelled),
         Err(failure) if *work == Work::Deliver => return Err(failure),
         // If this task failed, the video might be transcoded again. So a task of its own retries.
@@ -72,6 +80,8 @@ pub async fn read_undelivered(attempt: &Attempt<'_>) -> Result<Outcome, Failure>
     Ok(Outcome { finished: Some(finished), ..Outcome::default() })
 }
 
+/// Returns the names of the other files in the directory.
+///
 /// An attempt can pause for any time, and must not then overwrite what a newer job has delivered.
 /// So it first notes the ETags, then checks that its job is current, and writes only over those
 /// ETags. A newer delivery makes either the check or the write fail.
@@ -79,15 +89,16 @@ async fn deliver(
     attempt: &Attempt<'_>,
     outputs: &[Output],
     directory: &Location,
-) -> Result<(), Failure> {
+) -> Result<Vec<String>, Failure> {
     let is_sample = attempt.plan.sample_factor.is_some();
     if is_sample {
-        return Ok(());
+        return Ok(Vec::new());
     }
 
     let destinations = attempt.transcoder.destinations.as_ref();
     let destinations = destinations.ok_or_else(|| Failure::missing("the client for deliveries"))?;
     let old_etags = destinations.list_etags(directory).await?;
+    let leftovers = find_leftovers(old_etags.keys(), directory, outputs);
     let find_old_etag =
         |output: &Output| old_etags.get(&directory.key(&output.name)).map(String::as_str);
 
@@ -98,7 +109,7 @@ async fn deliver(
         }
     }
     if pending.is_empty() {
-        return Ok(());
+        return Ok(leftovers);
     }
     ensure_current(attempt).await?;
 
@@ -111,7 +122,33 @@ async fn deliver(
         let results: Vec<_> = copies.buffer_unordered(CONCURRENT_FILES).collect().await;
         results.into_iter().collect::<Result<(), _>>()?;
     }
-    Ok(())
+    Ok(leftovers)
+}
+
+fn find_leftovers<'a>(
+    keys: impl Iterator<Item = &'a String>,
+    directory: &Location,
+    outputs: &[Output],
+) -> Vec<String> {
+    keys.filter_map(|key| key.strip_prefix(&directory.prefix))
+        // S3 allows both `a` and `a/b` as sources, so a subdirectory belongs to another video.
+        .filter(|name| !name.is_empty() && !name.contains('/'))
+        .filter(|name| outputs.iter().all(|output| output.name != *name))
+        .map(str::to_owned)
+        .collect()
+}
+
+fn warn_about_leftovers(names: &[String]) -> Warning {
+    let mut list = names[..names.len().min(MAX_LEFTOVER_NAMES)].join(", ");
+    if names.len() > MAX_LEFTOVER_NAMES {
+        list += &format!(" and {} more", names.len() - MAX_LEFTOVER_NAMES);
+    }
+
+    let message = format!(
+        "The destination still has files from an earlier delivery, which may be outdated: {list}. \
+         Delete them unless you need them."
+    );
+    Warning::new(WarningCode::LeftoverFiles, message)
 }
 
 /// Fails if the job is closed or cancelled, or if its source was replaced or deleted.

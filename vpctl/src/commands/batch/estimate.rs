@@ -3,12 +3,31 @@
 use vp_deploy::WorkerPrice;
 use vp_store::batches::{Estimate, SampleFailure, Workers};
 
+use super::render::describe_ignored;
 use crate::terminal::Screen;
 use crate::view::table::render_fields;
 use crate::view::units::{format_cpu_time, format_seconds, format_size};
 
 /// Above this relative margin, the operator is advised to take a larger sample.
 const WIDE_MARGIN: f64 = 0.25;
+/// The warning about archived files names this many of them.
+const MAX_ARCHIVED_NAMES: usize = 20;
+
+pub fn warn_about_archived(names: &[String]) -> Option<String> {
+    if names.is_empty() {
+        return None;
+    }
+
+    let count = names.len();
+    let mut text = format!("warning: {count} of the files will fail unless restored from Glacier:");
+    for name in names.iter().take(MAX_ARCHIVED_NAMES) {
+        text += &format!("\n  {}", name.replace(char::is_control, " "));
+    }
+    if count > MAX_ARCHIVED_NAMES {
+        text += "\n  and more, which `--dry-run -o json` lists";
+    }
+    Some(text)
+}
 
 pub fn add_price(mut estimate: Estimate) -> Estimate {
     if let Some(workers) = &estimate.workers
@@ -24,10 +43,20 @@ pub fn render(estimate: &Estimate, screen: &Screen) -> String {
     if estimate.skipped > 0 {
         rows.push(("skipped", format!("{}, done earlier and unchanged", estimate.skipped)));
     }
+    if estimate.ignored > 0 {
+        rows.push(("ignored", describe_ignored(estimate.ignored)));
+    }
+    if !estimate.archived.is_empty() {
+        rows.push(("archived", format!("{}, which cannot be read", estimate.archived.len())));
+    }
     let sample_time = format_cpu_time(estimate.sample_cpu_s);
     rows.push(("sample", format!("{}, which took {sample_time} of CPU time", estimate.sampled)));
     rows.push(("CPU time", describe_cpu_time(estimate)));
     rows.push(("price", describe_price(estimate)));
+    if estimate.retrieval_dollars > 0.0 {
+        let fee = format_dollars(estimate.retrieval_dollars);
+        rows.push(("retrieval", format!("{fee} of the price, for reading from cold storage")));
+    }
     let unpriced: usize = estimate.failures.iter().map(|failure| failure.represents).sum();
     if unpriced > 0 {
         rows.push(("unpriced", format!("{unpriced} of the files, which may cost extra")));
@@ -41,7 +70,8 @@ pub fn render(estimate: &Estimate, screen: &Screen) -> String {
 
     let mut text = render_fields(&rows, screen);
     if estimate.dollars.is_some() {
-        text += "\nThe price is that of us-east-1, without idle time, disks, S3 and Lambda.\n";
+        text +=
+            "\nThe price is that of us-east-1, without idle time, storage, requests and Lambda.\n";
     }
     let title = "Not in the estimate, because they failed in the sample";
     text + &screen.render_section(title, &render_failures(estimate))
@@ -66,11 +96,14 @@ fn describe_price(estimate: &Estimate) -> String {
         return "unknown, because the workers' type cannot be read".to_owned();
     };
     match estimate.dollars {
-        Some(..0.01) => format!("less than $0.01 on {instance_type}, on demand"),
-        Some(dollars) => format!("about ${dollars:.2} on {instance_type}, on demand"),
+        Some(dollars) => format!("{} on {instance_type}, on demand", format_dollars(dollars)),
         None if estimate.has_only_failures() => "unknown".to_owned(),
         None => format!("unknown; see EC2's price list for {instance_type}"),
     }
+}
+
+fn format_dollars(dollars: f64) -> String {
+    if dollars < 0.01 { "less than $0.01".to_owned() } else { format!("about ${dollars:.2}") }
 }
 
 fn render_failures(estimate: &Estimate) -> String {
@@ -119,6 +152,24 @@ duration  at least 25 h 0 min, with workers limited to 10
 ";
         let text = render_sample(0, "c6i.xlarge");
         assert!(text.starts_with(expected), "{text}");
+    }
+
+    #[test]
+    fn the_price_includes_the_retrieval_and_archived_files_are_named() {
+        let estimate = Estimate {
+            cpu_s: 3.6e6,
+            retrieval_dollars: 10.0,
+            archived: vec!["old.mp4".into(); 21],
+            workers: Some(Workers { instance_type: "c6i.xlarge".into(), max: 10 }),
+            ..Estimate::default()
+        };
+        let warning = warn_about_archived(&estimate.archived).unwrap();
+        assert!(warning.contains("21 of the files") && warning.contains("old.mp4"), "{warning}");
+
+        let text = render(&add_price(estimate), &Screen::plain());
+        for expected in ["about $52.50 on", "retrieval  about $10.00", "archived   21"] {
+            assert!(text.contains(expected), "{text}");
+        }
     }
 
     #[test]

@@ -2,13 +2,16 @@
 
 mod estimate;
 mod render;
+mod report;
 
 use serde_json::json;
 use vp_aws::s3::StoreError;
 use vp_store::Store;
-use vp_store::batches::{self, BatchState, Draft, Estimate, Sample, Status, advise_on_damage};
+use vp_store::batches::{
+    self, BatchState, Draft, Estimate, Filter, Sample, Status, advise_on_damage,
+};
 
-use crate::arguments::{BatchCommand, BatchStartArguments, DEFAULT_FAILURES};
+use crate::arguments::{BatchCommand, BatchStartArguments, DEFAULT_FAILURES, Format};
 use crate::failure::{EXIT_FAILED, EXIT_INTERRUPTED, Exit, Failure};
 use crate::terminal::{Screen, confirm, start_spinner, until_ctrl_c};
 use crate::view;
@@ -23,6 +26,9 @@ pub async fn run(store: &Store, screen: &Screen, command: BatchCommand) -> Exit 
         }
         BatchCommand::Show { batch, wait, failures } => {
             show(store, screen, &batches::find_id(store, &batch).await?, wait, failures).await
+        }
+        BatchCommand::Report { batch } => {
+            print_report(store, screen, &batches::find_id(store, &batch).await?).await
         }
         BatchCommand::Cancel { batch } => {
             cancel(store, screen, &batches::find_id(store, &batch).await?).await
@@ -44,10 +50,14 @@ async fn start(store: &Store, screen: &Screen, arguments: BatchStartArguments) -
 
     let spinner = start_spinner("listing");
     screen.show_progress(&spinner, "listing ", &source.to_string());
-    draft.select_items(store).await?;
+    let filter = Filter { includes: arguments.include, excludes: arguments.exclude };
+    draft.select_items(store, &filter).await?;
     spinner.finish_and_clear();
+    if let Some(warning) = estimate::warn_about_archived(&draft.selection.archived) {
+        screen.note(&warning);
+    }
 
-    let must_ask = !arguments.yes && !draft.items.is_empty();
+    let must_ask = !arguments.yes && !draft.selection.items.is_empty();
     if must_ask || arguments.dry_run {
         let measuring = measure(store, screen, &draft, arguments.sample.into());
         let Some(estimate) = measuring.await? else { return Ok(EXIT_INTERRUPTED) };
@@ -96,6 +106,17 @@ async fn show(store: &Store, screen: &Screen, id: &str, wait: bool, max_failures
     });
     let advice = format!("the batch continues: `vpctl batch show {id}`");
     screen.run_interruptibly(work, &advice).await
+}
+
+async fn print_report(store: &Store, screen: &Screen, id: &str) -> Exit {
+    let listing = batches::read_report(store, id).await;
+    let listing = listing.map_err(|error| advise_on_damage(id, error))?;
+    screen.report_damaged(&listing.damaged);
+    if screen.format == Format::Json {
+        return view::show(screen, &listing.records, "");
+    }
+    screen.print_text(&report::render_csv(&listing.records)?);
+    Ok(0)
 }
 
 async fn cancel(store: &Store, screen: &Screen, id: &str) -> Exit {

@@ -1,7 +1,7 @@
 //! Renders batches as text.
 
 use vp_common::clock::moment;
-use vp_store::batches::{BatchState, ItemFailure, Status};
+use vp_store::batches::{BatchState, ItemFailure, Status, VideoWarning};
 
 use crate::terminal::{Screen, Style};
 use crate::view::table::{Cell, Table, render_fields};
@@ -16,6 +16,7 @@ pub fn render_list(statuses: &[Status], screen: &Screen) -> String {
         .column("STATE", render_state)
         .column("DONE", |status| format!("{} of {}", status.done, status.total))
         .optional("FAILED", |status| (status.failed > 0).then_some(status.failed))
+        .optional("WARNED", |status| (status.warned > 0).then_some(status.warned))
         .optional("LEFT", format_time_left)
         .column("RECIPE", |status| &status.recipe)
         .column("SOURCE", |status| &status.source)
@@ -25,7 +26,7 @@ pub fn render_list(statuses: &[Status], screen: &Screen) -> String {
 
 fn render_state(status: &Status) -> Cell {
     let style = match status.state {
-        BatchState::Done if status.failed == 0 => Style::Good,
+        BatchState::Done if status.failed == 0 && status.warned == 0 => Style::Good,
         BatchState::Stopped => Style::Bad,
         BatchState::Cancelled => Style::Dim,
         _ => Style::Warn,
@@ -54,6 +55,10 @@ fn format_counts(status: &Status) -> String {
     text
 }
 
+pub fn describe_ignored(count: u64) -> String {
+    format!("{count}, which are sidecars, hidden or excluded")
+}
+
 fn format_time_left(status: &Status) -> Option<String> {
     Some(format!("about {}", format_duration(status.left_s?.saturating_mul(1000))))
 }
@@ -71,6 +76,9 @@ pub fn render_details(status: &Status, screen: &Screen) -> String {
     add_row("videos", Some(format_counts(status)));
     let skipped = format!("{}, done earlier and unchanged", status.skipped);
     add_row("skipped", (status.skipped > 0).then_some(skipped));
+    add_row("ignored", (status.ignored > 0).then(|| describe_ignored(status.ignored)));
+    let warned = format!("for {} of the delivered videos", status.warned);
+    add_row("warnings", (status.warned > 0).then_some(warned));
     let size = format!("{} of {} done", format_size(status.done_bytes), format_size(status.bytes));
     add_row("size", (status.total > 0).then_some(size));
 
@@ -85,6 +93,10 @@ pub fn render_details(status: &Status, screen: &Screen) -> String {
 
     let mut text = render_fields(&rows, screen);
     text += &screen.render_section("Failures", &render_failures(status));
+    text += &screen.render_section("Warnings", &render_warnings(status));
+    if status.failed + status.warned + status.ignored > 0 {
+        text += &format!("\n`vpctl batch report {}` lists every file as CSV.\n", status.batch);
+    }
     if status.has_ended_incomplete() {
         text += "\nThe command that started this batch also retries what is not done.\n";
     } else if !status.state.has_ended() {
@@ -103,6 +115,24 @@ fn render_failures(status: &Status) -> String {
     let Status { batch, failed, .. } = status;
     if *failed > (status.failures.len() + status.damaged.len()) as u64 {
         text += &format!("  `vpctl batch show {batch} --failures {failed}` lists all of them\n");
+    }
+    text
+}
+
+fn render_warnings(status: &Status) -> String {
+    let mut text = String::new();
+    let mut listed_count = 0;
+    for warnings in status.warnings.chunk_by(|left, right| left.job == right.job) {
+        let VideoWarning { name, job, .. } = &warnings[0];
+        text += &format!("  {} (job {job})\n", name.replace(char::is_control, " "));
+        for VideoWarning { warning, .. } in warnings {
+            text += &format!("    {}\n", warning.message.replace(char::is_control, " "));
+        }
+        listed_count += 1;
+    }
+
+    if status.warned > listed_count {
+        text += &format!("  and {} more\n", status.warned - listed_count);
     }
     text
 }
