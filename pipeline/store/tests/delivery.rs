@@ -272,7 +272,8 @@ async fn a_listing_says_which_objects_are_archived_or_restored() {
     let restores = [
         "",
         "<RestoreStatus><IsRestoreInProgress>true</IsRestoreInProgress></RestoreStatus>",
-        "<RestoreStatus><RestoreExpiryDate>2030-01-01T00:00:00Z</RestoreExpiryDate></RestoreStatus>",
+        "<RestoreStatus><RestoreExpiryDate>2030-01-01T00:00:00Z</RestoreExpiryDate>\
+         </RestoreStatus>",
     ];
     let contents = restores.map(|restore| {
         format!("<Contents><Key>a</Key><StorageClass>GLACIER</StorageClass>{restore}</Contents>")
