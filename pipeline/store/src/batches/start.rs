@@ -11,8 +11,8 @@ use super::status::{self, BatchState, Status};
 use super::storage;
 use crate::error::Error;
 use crate::listing::{Damaged, Listing};
-use crate::recipes::{RecipeStore, captions};
-use crate::store::Store;
+use crate::recipes::captions;
+use crate::store::{ClusterStore, Store};
 
 /// A batch of which nothing is stored yet.
 pub struct Draft {
@@ -123,7 +123,7 @@ async fn draft_batch(
     destination: &Location,
     name: &str,
 ) -> Result<Batch, Error> {
-    let recipes = RecipeStore::open(store)?;
+    let recipes = ClusterStore::open(store)?;
     let current = recipes.find_current(name).await?;
     let recipe = recipes.load(name, Some(&current.version)).await?;
 

@@ -7,5 +7,3 @@ mod storage;
 
 pub use archives::{AddedFunction, UploadProgress, add_function};
 pub use catalog::{Catalog, CatalogEntry, Change};
-
-pub(crate) use crate::store::ClusterStore as RecipeStore;
