@@ -5,9 +5,8 @@ use crate::encode::filters::audio::{self, Filters};
 use crate::encode::loudness::{Gain, list_trials};
 use crate::encode::{encoders, files, inputs};
 use crate::model::aac::{self, AAC_FRAME, OVERLAP_AFTER, OVERLAP_BEFORE};
-use crate::model::mix::Mix;
 use crate::model::renditions::Renditions;
-use crate::model::source::{AudioTrack, Source, Stream};
+use crate::model::source::{AudioTrack, Mix, Source, Stream};
 use crate::model::task::AudioChunk;
 
 /// Builds the outputs for one chunk, or for the entire source if `chunk` is `None`. Tracks that are

@@ -17,7 +17,8 @@ const CONTAINERS: &str = "\
     thp,tiertexseq,tiff_pipe,tmv,truehd,tta,ty,vc1,vc1test,vividas,vivo,vmd,vob,voc,w64,wav,\
     wc3movie,webp_pipe,wsvqa,wtv,wv,xmv,xwma,yop,yuv4mpegpipe";
 
-/// Prints the streams, format, chapters and programs of `file`, for [`crate::probe::ffprobe::Header`].
+/// Prints the streams, format, chapters and programs of `file`, for
+/// [`crate::probe::ffprobe::Header`].
 pub fn show_header(file: &str, limits: &Limits) -> Args {
     let mut args = allow_containers(CONTAINERS);
     args.extend(limit_pixels(limits.pixels));

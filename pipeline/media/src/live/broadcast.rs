@@ -6,10 +6,9 @@ use super::grid::COMMON_RATES;
 use super::recorder::NO_VIDEO;
 use crate::error::{BadVideo, bad};
 use crate::model::live_chunk::AUDIO_RATE;
-use crate::model::mix::Mix;
 use crate::model::recipe::Recipe;
 use crate::model::renditions::{Package, Renditions};
-use crate::model::source::{AudioTrack, Label, Source, Timing, VideoTrack};
+use crate::model::source::{AudioTrack, Label, Mix, Source, Timing, VideoTrack};
 use crate::model::time::to_f64;
 
 /// The name of the recipe of all broadcasts. No other recipe can have a space in its name.

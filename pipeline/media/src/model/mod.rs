@@ -14,7 +14,6 @@ pub mod language;
 pub mod limits;
 pub mod live_chunk;
 pub mod losses;
-pub mod mix;
 pub mod recipe;
 pub mod renditions;
 pub mod source;

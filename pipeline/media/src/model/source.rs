@@ -7,7 +7,6 @@ use num_rational::Rational64;
 use serde::{Deserialize, Serialize};
 
 use crate::model::language::find_language;
-use crate::model::mix::Mix;
 use crate::model::time::{ROUNDING_S, TimeBase, to_f64};
 use crate::model::tracks::{SourceTrack, TrackUse};
 use crate::model::warning::{Warning, WarningCode};
@@ -407,6 +406,32 @@ impl AudioTrack {
     /// into one packet, and inside a video file ffmpeg decodes only the first of them.
     pub fn is_amr(&self) -> bool {
         self.codec.starts_with("amr")
+    }
+}
+
+/// The share of one channel in each side of a stereo mix, as factors of its amplitude.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Pan {
+    pub left: f64,
+    pub right: f64,
+}
+
+/// How the channels of an audio track are mixed down to stereo.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub enum Mix {
+    /// ffmpeg mixes this layout down by itself, even if it changes midway.
+    #[default]
+    Standard,
+    /// ffmpeg would refuse this layout or drop some of its channels. Each channel has the name that
+    /// the filter `pan` knows it by, such as `c3` or `TFL`.
+    Channels(Vec<(String, Pan)>),
+    /// Each channel is a mono stream of its own, as in a broadcast master.
+    Streams(Vec<(Stream, Pan)>),
+}
+
+impl Mix {
+    pub fn is_standard(&self) -> bool {
+        *self == Self::Standard
     }
 }
 

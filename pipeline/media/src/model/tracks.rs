@@ -5,9 +5,6 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::model::renditions::Renditions;
-use crate::model::source::{Source, Stream};
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum TrackUse {
@@ -41,40 +38,9 @@ impl fmt::Display for SourceTrack {
     }
 }
 
-/// Lists the tracks of the source. Unlike [`Source::tracks`], this knows the trim and the recipe.
-pub fn list_tracks(source: &Source, renditions: &Renditions) -> Vec<SourceTrack> {
-    let used_indexes = list_used_streams(source, renditions);
-
-    let mut tracks = source.tracks.clone();
-    for track in &mut tracks {
-        if track.usage == TrackUse::LeftOut || used_indexes.contains(&track.index) {
-            continue;
-        }
-        let is_available = source.streams().any(|stream| stream.index == track.index);
-        let explanation =
-            if is_available { "the recipe does not use it" } else { "it is outside the trim" };
-        track.leave_out(explanation);
-    }
-    tracks
-}
-
 impl SourceTrack {
     pub(crate) fn leave_out(&mut self, explanation: &str) {
         self.usage = TrackUse::LeftOut;
         explanation.clone_into(&mut self.explanation);
     }
-}
-
-fn list_used_streams(source: &Source, renditions: &Renditions) -> Vec<usize> {
-    let mut streams: Vec<&Stream> = Vec::new();
-    if renditions.decodes_video() {
-        streams.extend(source.video_track.as_ref().map(|track| &track.stream));
-    }
-    for (_, track) in renditions.audio_tracks(source) {
-        streams.extend(track.streams());
-    }
-    if renditions.has_subtitles() {
-        streams.extend(source.subtitles.iter().map(|track| &track.stream));
-    }
-    streams.iter().map(|stream| stream.index).collect()
 }

@@ -1,5 +1,5 @@
-//! The warnings of a job that is done. Whatever vp drops or guesses gets one, because nobody watches
-//! all results of a large batch.
+//! The warnings of a job that is done. Whatever vp drops or guesses gets one, because nobody
+//! watches all results of a large batch.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -193,8 +193,7 @@ fn assign_decoding_times(frames: &[Frame], end: i64, frame_ticks: i64) -> Vec<Sa
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::model::mix::Mix;
-    use crate::model::source::{Label, Stream};
+    use crate::model::source::{Label, Mix, Stream};
 
     #[test]
     fn a_segment_of_irregular_frames_is_decoded_in_time_and_ends_where_the_next_begins() {

@@ -1,11 +1,12 @@
-//! Lists what the outputs of a job lack, and what vp had to guess.
+//! Lists what the outputs of a job lack, what vp had to guess, and what has become of each track.
 
 use std::collections::BTreeSet;
 
 use crate::encode::loudness::Blocks;
 use crate::model::losses::Losses;
 use crate::model::renditions::Renditions;
-use crate::model::source::Source;
+use crate::model::source::{Source, Stream};
+use crate::model::tracks::{SourceTrack, TrackUse};
 use crate::model::warning::{Warning, WarningCode};
 use crate::package::report::Report;
 
@@ -83,4 +84,35 @@ fn check_loudness(renditions: &Renditions, reports: &[Report]) -> BTreeSet<Strin
         warnings.extend(total.explain_miss(target_lufs).map(str::to_owned));
     }
     warnings
+}
+
+/// Lists the tracks of the source. Unlike [`Source::tracks`], this knows the trim and the recipe.
+pub fn list_tracks(source: &Source, renditions: &Renditions) -> Vec<SourceTrack> {
+    let used_indexes = list_used_streams(source, renditions);
+
+    let mut tracks = source.tracks.clone();
+    for track in &mut tracks {
+        if track.usage == TrackUse::LeftOut || used_indexes.contains(&track.index) {
+            continue;
+        }
+        let is_available = source.streams().any(|stream| stream.index == track.index);
+        let explanation =
+            if is_available { "the recipe does not use it" } else { "it is outside the trim" };
+        track.leave_out(explanation);
+    }
+    tracks
+}
+
+fn list_used_streams(source: &Source, renditions: &Renditions) -> Vec<usize> {
+    let mut streams: Vec<&Stream> = Vec::new();
+    if renditions.decodes_video() {
+        streams.extend(source.video_track.as_ref().map(|track| &track.stream));
+    }
+    for (_, track) in renditions.audio_tracks(source) {
+        streams.extend(track.streams());
+    }
+    if renditions.has_subtitles() {
+        streams.extend(source.subtitles.iter().map(|track| &track.stream));
+    }
+    streams.iter().map(|stream| stream.index).collect()
 }

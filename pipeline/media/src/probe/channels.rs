@@ -3,7 +3,7 @@
 use std::f64::consts::FRAC_1_SQRT_2;
 
 use super::ffprobe::StreamHeader;
-use crate::model::mix::{Mix, Pan};
+use crate::model::source::{Mix, Pan};
 
 /// The speakers that both ffmpeg 5 and 7 can name.
 const SPEAKERS: [&str; 30] = [

@@ -173,7 +173,7 @@ impl StreamHeader {
         self.codec_name.starts_with("pcm")
     }
 
-    /// MXF keeps closed captions in such a stream (SMPTE ST 436). Only ffprobe 8 names its codec.
+    /// MXF keeps closed captions in such a stream (SMPTE ST 436).
     pub fn is_ancillary_data(&self) -> bool {
         let data_type = self.tags.get("data_type").unwrap_or_default();
         data_type.contains("smpte_436") || self.codec_name.contains("smpte_436")

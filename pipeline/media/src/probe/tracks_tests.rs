@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::ffprobe::{Header, Packets};
 use super::tracks::choose_tracks;
-use crate::model::mix::Mix;
+use crate::model::source::Mix;
 use crate::model::warning::WarningCode::{self, *};
 
 /// Builds ffprobe's JSON for a stream from words such as `pcm as:FL language:eng is:comment`.

@@ -22,7 +22,6 @@ use vp_media::model::renditions::Renditions;
 use vp_media::model::source::Source;
 use vp_media::model::stills::Purpose;
 use vp_media::model::task::{CaptionStep, Extent, Part, UNCHUNKED_TASK, Work};
-use vp_media::model::tracks::list_tracks;
 use vp_media::package::assemble::{self, Sheets, Speech};
 use vp_media::package::collect::Artifact;
 use vp_media::package::file::File;
@@ -30,6 +29,7 @@ use vp_media::package::padding::{Padding, find_gaps};
 use vp_media::package::presentation::Presentation;
 use vp_media::package::report::Report;
 use vp_media::package::stills::choose_poster;
+use vp_media::package::warnings::list_tracks;
 
 use super::attempt::Attempt;
 use super::{live, padding};

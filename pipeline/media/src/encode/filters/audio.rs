@@ -3,8 +3,7 @@
 use crate::encode::filters::audio_clock;
 use crate::encode::loudness::Gain;
 use crate::model::aac::PREROLL_S;
-use crate::model::mix::{Mix, Pan};
-use crate::model::source::{AudioTrack, Trim};
+use crate::model::source::{AudioTrack, Mix, Pan, Trim};
 use crate::model::time::Timestamp;
 
 /// True peaks lie between the samples, and show at this multiple of the rate (ITU-R BS.1770).
