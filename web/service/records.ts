@@ -67,6 +67,8 @@ export interface Closed {
   // The code is set while `reason` says why the job makes no progress.
   reason_code?: ReasonCode | null;
   state: State;
+  // What has become of each track of an upload. It is set together with the `outputs`.
+  tracks?: SourceTrack[];
   video?: VideoSummary | null;
   // What the outputs lack, and what vp had to guess.
   warnings?: JobWarning[];
@@ -124,6 +126,8 @@ export interface JobResult {
   // The code is set while `reason` says why the job makes no progress.
   reason_code?: ReasonCode | null;
   state: State;
+  // What has become of each track of an upload. It is set together with the `outputs`.
+  tracks?: SourceTrack[];
   video?: VideoSummary | null;
   // What the outputs lack, and what vp had to guess.
   warnings?: JobWarning[];
@@ -250,6 +254,17 @@ export interface PlannedUpload {
 export type ReasonCode =
   "no_worker" | "failing" | "queued" | "slow" | "unplanned" | "unclosed" | "bug";
 
+// One track of the source, and what has become of it.
+export interface SourceTrack {
+  // What the track is, such as `audio, ac3, 6 channels, eng`.
+  description: string;
+  // Where the track is in the outputs, or why it is not.
+  explanation: string;
+  // ffprobe's index of the stream.
+  index: number;
+  usage: TrackUse;
+}
+
 // A time in which a job did one thing, or waited for one.
 export interface Span {
   // Counts the runs of a task under all drivers, from 1. Pages leave it out.
@@ -322,6 +337,9 @@ export interface TraceEvent {
   unix_ms: number;
 }
 
+export type TrackUse =
+  "kept" | "left_out" | "joined";
+
 // One version of an uploaded S3 object.
 export interface Upload {
   bucket: string;
@@ -341,4 +359,18 @@ export interface VideoSummary {
 
 // The kind of a warning. Code branches on this, and people read the message.
 export type WarningCode =
-  "audio_left_out" | "subtitles_left_out" | "loudness_missed" | "truncated" | "damaged_track" | "damaged_timestamps" | "no_captions" | "live_input_lost" | "leftover_files";
+  "video_left_out" |
+  "audio_left_out" |
+  "subtitles_left_out" |
+  "too_many_tracks" |
+  "loudness_missed" |
+  "truncated" |
+  "damaged_track" |
+  "damaged_timestamps" |
+  "programs_left_out" |
+  "channels_guessed" |
+  "dolby_vision" |
+  "closed_captions_lost" |
+  "no_captions" |
+  "live_input_lost" |
+  "leftover_files";

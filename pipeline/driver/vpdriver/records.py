@@ -137,6 +137,7 @@ class Fallback(TypedDict):
 class Finished(TypedDict):
     audio: NotRequired[AudioSummary | None]
     outputs: list[Output]
+    tracks: NotRequired[list[SourceTrack]]
     video: NotRequired[VideoSummary | None]
     warnings: list[JobWarning]
 
@@ -189,6 +190,8 @@ class JobResult(TypedDict):
     # The code is set while `reason` says why the job makes no progress.
     reason_code: NotRequired[ReasonCode | None]
     state: State
+    # What has become of each track of an upload. It is set together with the `outputs`.
+    tracks: NotRequired[list[SourceTrack]]
     video: NotRequired[VideoSummary | None]
     # What the outputs lack, and what vp had to guess.
     warnings: NotRequired[list[JobWarning]]
@@ -381,6 +384,18 @@ class Segment(TypedDict):
     task: Task
 
 
+# One track of the source, and what has become of it.
+@final
+class SourceTrack(TypedDict):
+    # What the track is, such as `audio, ac3, 6 channels, eng`.
+    description: str
+    # Where the track is in the outputs, or why it is not.
+    explanation: str
+    # ffprobe's index of the stream.
+    index: int
+    usage: TrackUse
+
+
 # A time in which a job did one thing, or waited for one.
 @final
 class Span(TypedDict):
@@ -492,9 +507,27 @@ TaskState = Literal[
     "done", "failed", "fatal", "cancelled", "crashed", "hung", "exhausted", "interrupted", "broken"
 ]
 
+TrackUse = Literal[
+    "kept", "left_out", "joined"
+]
+
 # The kind of a warning. Code branches on this, and people read the message.
 WarningCode = Literal[
-    "audio_left_out", "subtitles_left_out", "loudness_missed", "truncated", "damaged_track", "damaged_timestamps", "no_captions", "live_input_lost", "leftover_files"
+    "video_left_out",
+    "audio_left_out",
+    "subtitles_left_out",
+    "too_many_tracks",
+    "loudness_missed",
+    "truncated",
+    "damaged_track",
+    "damaged_timestamps",
+    "programs_left_out",
+    "channels_guessed",
+    "dolby_vision",
+    "closed_captions_lost",
+    "no_captions",
+    "live_input_lost",
+    "leftover_files"
 ]
 
 ITEMS_PER_PAGE = 1000

@@ -94,6 +94,8 @@ struct Syntax {
     map_template: &'static str,
     literals_template: &'static str,
     literal_separator: &'static str,
+    /// This separates literals that do not fit on one line.
+    wrapping_separator: &'static str,
 }
 
 const PYTHON: Syntax = Syntax {
@@ -107,6 +109,7 @@ const PYTHON: Syntax = Syntax {
     map_template: "dict[str, {}]",
     literals_template: "Literal[\n    {}\n]",
     literal_separator: ", ",
+    wrapping_separator: ",\n    ",
 };
 
 const TYPESCRIPT: Syntax = Syntax {
@@ -120,6 +123,7 @@ const TYPESCRIPT: Syntax = Syntax {
     map_template: "Record<string, {}>",
     literals_template: "{}",
     literal_separator: " | ",
+    wrapping_separator: " |\n  ",
 };
 
 impl Syntax {
@@ -131,7 +135,10 @@ impl Syntax {
 
         let literals = list_literals(schema);
         if !literals.is_empty() {
-            return self.literals_template.replace("{}", &literals.join(self.literal_separator));
+            let line = literals.join(self.literal_separator);
+            let fits = "    ".len() + line.len() <= MAX_COLUMNS;
+            let text = if fits { line } else { literals.join(self.wrapping_separator) };
+            return self.literals_template.replace("{}", &text);
         }
 
         let alternatives = if let Some(variants) = schema["anyOf"].as_array() {

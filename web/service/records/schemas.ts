@@ -92,6 +92,7 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       "reason": {"type": ["string", "null"]},
       "reason_code": {"anyOf": [{"$ref": "#/$defs/ReasonCode"}, {"type": "null"}]},
       "state": {"$ref": "#/$defs/State"},
+      "tracks": {"items": {"$ref": "#/$defs/SourceTrack"}, "type": "array"},
       "video": {"anyOf": [{"$ref": "#/$defs/VideoSummary"}, {"type": "null"}]},
       "warnings": {"items": {"$ref": "#/$defs/JobWarning"}, "type": "array"},
     },
@@ -199,6 +200,7 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       "reason": {"type": ["string", "null"]},
       "reason_code": {"anyOf": [{"$ref": "#/$defs/ReasonCode"}, {"type": "null"}]},
       "state": {"$ref": "#/$defs/State"},
+      "tracks": {"items": {"$ref": "#/$defs/SourceTrack"}, "type": "array"},
       "video": {"anyOf": [{"$ref": "#/$defs/VideoSummary"}, {"type": "null"}]},
       "warnings": {"items": {"$ref": "#/$defs/JobWarning"}, "type": "array"},
     },
@@ -416,6 +418,16 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "required": ["name", "healthy"],
     "type": "object",
   },
+  "SourceTrack": {
+    "properties": {
+      "description": {"type": "string"},
+      "explanation": {"type": "string"},
+      "index": {"format": "uint", "minimum": 0, "type": "integer"},
+      "usage": {"$ref": "#/$defs/TrackUse"},
+    },
+    "required": ["index", "description", "usage", "explanation"],
+    "type": "object",
+  },
   "State": {"enum": ["processing", "done", "failed", "cancelled"], "type": "string"},
   "StatusEvent": {
     "properties": {
@@ -457,6 +469,12 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     },
     "required": ["job", "recipe", "submitted_unix_ms"],
     "type": "object",
+  },
+  "TrackUse": {
+    "oneOf": [
+      {"enum": ["kept", "left_out"], "type": "string"},
+      {"const": "joined", "type": "string"},
+    ],
   },
   "Upload": {
     "properties": {
@@ -508,10 +526,23 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
   },
   "WarningCode": {
     "oneOf": [
-      {"enum": ["audio_left_out", "subtitles_left_out", "loudness_missed"], "type": "string"},
+      {
+        "enum": [
+          "video_left_out",
+          "audio_left_out",
+          "subtitles_left_out",
+          "too_many_tracks",
+          "loudness_missed",
+        ],
+        "type": "string",
+      },
       {"const": "truncated", "type": "string"},
       {"const": "damaged_track", "type": "string"},
       {"const": "damaged_timestamps", "type": "string"},
+      {"const": "programs_left_out", "type": "string"},
+      {"const": "channels_guessed", "type": "string"},
+      {"const": "dolby_vision", "type": "string"},
+      {"const": "closed_captions_lost", "type": "string"},
       {"const": "no_captions", "type": "string"},
       {"const": "live_input_lost", "type": "string"},
       {"const": "leftover_files", "type": "string"},
