@@ -12,7 +12,8 @@ const CLIPS: Clip[] = [
   { name: "short-video.mp4", ffmpeg: [...video(3), ...audio(60)], durationS: 60 },
   { name: "short-av1.mp4", ffmpeg: [...video(3), ...audio(40)], durationS: 40, recipe: "hls-av1" },
   // hls.js buffers up to 600 s of so small a video, so only a longer one shows its stall.
-  { name: "long-video.avi", ffmpeg: [...video(660, 2), ...audio(3)], durationS: 660 },
+  // The AVI gets one more frame, because its audio begins with the delay of MP3.
+  { name: "long-video.avi", ffmpeg: [...video(660, 2), ...audio(3)], durationS: 660.5 },
   {
     name: "short-first-of-two-audios.mp4",
     ffmpeg: [...video(40), ...audio(3), ...audio(50), ...THREE_INPUTS],
