@@ -26,6 +26,8 @@ pub enum WarningCode {
     ChannelsGuessed,
     /// The colours are wrong, because the video has no layer without Dolby Vision.
     DolbyVision,
+    /// The fourth byte of an uncompressed AVI's pixels is not taken for transparency.
+    AlphaIgnored,
     /// An output lacks the CEA-608 captions that are inside the source's video.
     ClosedCaptionsLost,
     LoudnessMissed,

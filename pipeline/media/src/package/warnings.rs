@@ -52,7 +52,9 @@ pub(super) fn list_warnings(
 /// Returns whether a finding about the source makes a difference to the outputs.
 fn is_relevant(code: WarningCode, renditions: &Renditions) -> bool {
     match code {
-        WarningCode::VideoLeftOut | WarningCode::DolbyVision => renditions.decodes_video(),
+        WarningCode::VideoLeftOut | WarningCode::DolbyVision | WarningCode::AlphaIgnored => {
+            renditions.decodes_video()
+        }
         WarningCode::ChannelsGuessed => !renditions.audios.is_empty(),
         WarningCode::SubtitlesLeftOut => renditions.has_subtitles(),
         _ => true,

@@ -12,19 +12,30 @@ const SPEAKERS: [&str; 30] = [
     "BFR",
 ];
 /// Containers without labels for channels, such as Matroska, can name them in the tracks' titles.
-const SPEAKER_TITLES: [(&str, &[&str]); 8] = [
-    ("FL", &["l", "fl", "left", "front left"]),
-    ("FR", &["r", "fr", "right", "front right"]),
-    ("FC", &["c", "fc", "center", "centre", "front center", "front centre"]),
-    ("LFE", &["lfe"]),
-    ("SL", &["ls", "sl", "left surround", "surround left"]),
-    ("SR", &["rs", "sr", "right surround", "surround right"]),
-    ("DL", &["lt", "left total"]),
-    ("DR", &["rt", "right total"]),
+const SPEAKER_WORDS: [(&str, &[&str]); 8] = [
+    ("FL", &["l", "fl", "left"]),
+    ("FR", &["r", "fr", "right"]),
+    ("FC", &["c", "fc", "center", "centre", "dialog", "dialogue"]),
+    ("LFE", &["lfe", "sub", "subwoofer"]),
+    ("SL", &["ls", "sl"]),
+    ("SR", &["rs", "sr"]),
+    ("DL", &["lt"]),
+    ("DR", &["rt"]),
 ];
+const BEHIND_WORDS: [&str; 4] = ["back", "rear", "side", "surround"];
+/// These words of a title do not say to which mix a channel belongs.
+const NEUTRAL_WORDS: [&str; 7] = ["a", "audio", "ch", "channel", "front", "mono", "track"];
 /// The order of SMPTE ST 2035 and EBU R 123.
 const SURROUND: [&str; 6] = ["FL", "FR", "FC", "LFE", "SL", "SR"];
 const STEREO: [&str; 2] = ["FL", "FR"];
+/// The usual layouts for some numbers of channels. Four are more often two pairs than 4.0.
+const USUAL_LAYOUTS: [(&str, &[&str]); 5] = [
+    ("3.0", &["FL", "FR", "FC"]),
+    ("5.0", &["FL", "FR", "FC", "SL", "SR"]),
+    ("5.1", &SURROUND),
+    ("6.1", &["FL", "FR", "FC", "LFE", "BC", "SL", "SR"]),
+    ("7.1", &["FL", "FR", "FC", "LFE", "BL", "BR", "SL", "SR"]),
+];
 /// The filter `pan` takes no more.
 const MAX_CHANNELS: usize = 64;
 
@@ -95,6 +106,8 @@ pub fn mix_stream(stream: &StreamHeader) -> AudioChoice<'_> {
     let StreamHeader { index, channels, channel_layout: layout, .. } = stream;
     let is_labelled = !layout.is_empty() && layout != "unknown" && !layout.contains(" channels");
 
+    let usual = USUAL_LAYOUTS.iter().find(|(_, speakers)| speakers.len() == *channels as usize);
+
     let mut assumption = None;
     let mix = if *channels == 1 {
         Mix::Standard
@@ -106,9 +119,9 @@ pub fn mix_stream(stream: &StreamHeader) -> AudioChoice<'_> {
         Mix::Channels(SPEAKERS.map(|name| (name.to_owned(), pan_speaker(name))).into())
     } else if is_labelled || *channels == 2 {
         Mix::Standard
-    } else if *channels as usize == SURROUND.len() {
-        assumption = Some("5.1");
-        number_channels(SURROUND.map(pan_speaker))
+    } else if let Some((name, speakers)) = usual {
+        assumption = Some(*name);
+        number_channels(speakers.iter().copied().map(pan_speaker))
     } else {
         assumption = Some("stereo pairs");
         mix_pairs(*channels)
@@ -128,22 +141,94 @@ pub fn find_speaker(stream: &StreamHeader) -> Option<&'static str> {
     if let Some([speaker]) = list_speakers(&stream.channel_layout).as_deref() {
         return Some(speaker);
     }
-    let title = stream.title()?.to_lowercase();
-    let (speaker, _) = SPEAKER_TITLES.iter().find(|(_, titles)| titles.contains(&&*title))?;
+    let words = list_title_words(stream);
+    let is_behind = words.iter().any(|word| BEHIND_WORDS.contains(&word.as_str()));
+    match words.iter().find_map(|word| parse_speaker_word(word))? {
+        "FL" if is_behind => Some("SL"),
+        "FR" if is_behind => Some("SR"),
+        speaker => Some(speaker),
+    }
+}
+
+fn parse_speaker_word(word: &str) -> Option<&'static str> {
+    let (speaker, _) = SPEAKER_WORDS.iter().find(|(_, words)| words.contains(&word))?;
     Some(speaker)
 }
 
+fn list_title_words(stream: &StreamHeader) -> Vec<String> {
+    let title = stream.title().unwrap_or_default().to_lowercase();
+    let words = title.split(|character: char| !character.is_alphabetic());
+    words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
+}
+
+/// Returns the words of the title that could name a mix or a language, as in `French Left`.
+fn name_mix(stream: &StreamHeader) -> Vec<String> {
+    let mut words = list_title_words(stream);
+    words.retain(|word| {
+        let word = word.as_str();
+        parse_speaker_word(word).is_none()
+            && !BEHIND_WORDS.contains(&word)
+            && !NEUTRAL_WORDS.contains(&word)
+    });
+    words
+}
+
+/// Makes a track of each stream, except that mono streams that are alike may be joined.
+pub fn group_streams<'a>(
+    streams: &[&'a StreamHeader],
+    is_alike: impl Fn(&StreamHeader, &StreamHeader) -> bool,
+) -> Vec<AudioChoice<'a>> {
+    // AMR is decoded from a file of its own, and no master uses it.
+    let (mono_streams, others): (Vec<_>, Vec<_>) = streams
+        .iter()
+        .copied()
+        .partition(|stream| stream.channels == 1 && !stream.codec_name.starts_with("amr"));
+
+    let mut choices: Vec<_> = others.into_iter().map(mix_stream).collect();
+    for group in gather(&mono_streams, is_alike) {
+        choices.extend(join_streams(&group));
+    }
+    choices
+}
+
+/// Divides streams into groups of those that are alike, and keeps their order.
+fn gather<'a>(
+    streams: &[&'a StreamHeader],
+    is_alike: impl Fn(&StreamHeader, &StreamHeader) -> bool,
+) -> Vec<Vec<&'a StreamHeader>> {
+    let mut groups: Vec<Vec<&StreamHeader>> = Vec::new();
+    for &stream in streams {
+        match groups.iter_mut().find(|group| is_alike(group[0], stream)) {
+            Some(group) => group.push(stream),
+            None => groups.push(vec![stream]),
+        }
+    }
+    groups
+}
+
 /// Makes tracks of mono streams that could form mixes, because they have one language and purpose.
-pub fn join_streams<'a>(streams: &[&'a StreamHeader]) -> Vec<AudioChoice<'a>> {
-    if streams.iter().any(|stream| find_speaker(stream).is_some()) {
-        return join_labelled(streams);
+fn join_streams<'a>(streams: &[&'a StreamHeader]) -> Vec<AudioChoice<'a>> {
+    let mut choices = Vec::new();
+    for group in gather(streams, |left, right| name_mix(left) == name_mix(right)) {
+        // Masters and cameras store channels as PCM. Compressed tracks are more often languages.
+        if group.iter().any(|stream| find_speaker(stream).is_some()) {
+            choices.extend(join_labelled(&group));
+        } else if group.len() > 1 && group[0].is_pcm() {
+            choices.extend(join_unlabelled(&group));
+        } else {
+            choices.extend(group.into_iter().map(mix_stream));
+        }
     }
 
-    // Titles such as "Track 1" and "Track 2" say nothing, but "English" and "French" do.
-    let strip_numbers =
-        |stream: &StreamHeader| stream.title().map(|title| title.replace(char::is_numeric, ""));
-    let runs = streams.chunk_by(|left, right| strip_numbers(left) == strip_numbers(right));
-    runs.flat_map(join_unlabelled).collect()
+    let mut singles = choices.iter_mut().filter(|choice| choice.streams.len() == 1);
+    if let Some(first) = singles.next()
+        && singles.next().is_some()
+    {
+        let guess = "Several mono tracks have no labels that make them one mix, so vp guessed that \
+            they are alternatives and kept them apart.";
+        first.guess = Some(guess.to_owned());
+    }
+    choices
 }
 
 /// A master often has several mixes in a row. The next one begins where a speaker repeats, or where
@@ -162,29 +247,40 @@ fn join_labelled<'a>(streams: &[&'a StreamHeader]) -> Vec<AudioChoice<'a>> {
             _ => mixes.push(vec![(stream, speaker)]),
         }
     }
-    mixes.iter().map(|channels| join(channels)).collect()
+
+    // A title such as `FR` or `LT` can also be a language, so a mix must have both sides.
+    let mut choices = Vec::new();
+    for channels in &mixes {
+        let has = |wanted: &str| channels.iter().any(|(_, speaker)| *speaker == wanted);
+        if (has("FL") && has("FR")) || (has("DL") && has("DR")) {
+            choices.push(join(channels));
+        } else {
+            choices.extend(channels.iter().map(|(stream, _)| mix_stream(stream)));
+        }
+    }
+    choices
 }
 
+/// Takes six or eight streams for 5.1 and perhaps a stereo mix, and any other number for pairs.
 fn join_unlabelled<'a>(streams: &[&'a StreamHeader]) -> Vec<AudioChoice<'a>> {
-    // Masters and cameras store channels as PCM. Compressed tracks are more likely to be languages.
-    let is_pcm = streams.iter().all(|stream| stream.is_pcm());
-    let (speakers, assumption) = match streams.len() {
-        _ if !is_pcm => (&["FC"][..], "they are alternatives and kept them apart"),
-        6 => (&SURROUND[..], "they are the channels of 5.1 and joined them"),
-        _ => (&STEREO[..], "each two are left and right and joined them"),
-    };
+    let count = streams.len();
+    let has_surround = count == 6 || count == 8;
+    let (surround, pairs) = streams.split_at(if has_surround { SURROUND.len() } else { 0 });
 
     let mut choices = Vec::new();
-    for group in streams.chunks(speakers.len()) {
-        let channels: Vec<_> = group.iter().copied().zip(speakers.iter().copied()).collect();
-        choices.push(join(&channels));
+    if has_surround {
+        choices.push(join(&Vec::from_iter(surround.iter().copied().zip(SURROUND))));
     }
-    if streams.len() > 1 {
-        let count = streams.len();
-        choices[0].guess = Some(format!(
-            "{count} mono tracks have no channel labels, so vp guessed that {assumption}."
-        ));
+    for pair in pairs.chunks(STEREO.len()) {
+        choices.push(join(&Vec::from_iter(pair.iter().copied().zip(STEREO))));
     }
+
+    let assumption =
+        if has_surround { "the first six are 5.1" } else { "each two are left and right" };
+    choices[0].guess = Some(format!(
+        "{count} mono tracks have no channel labels, so vp guessed that {assumption} and joined \
+         them."
+    ));
     choices
 }
 

@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use super::channels::{AudioChoice, join_streams, mix_stream};
+use super::channels::{AudioChoice, group_streams};
 use super::ffprobe::{Header, Packets, StreamHeader};
 use crate::error::{BadVideo, bad};
 use crate::model::tracks::{SourceTrack, TrackUse};
@@ -117,7 +117,7 @@ pub fn choose_tracks<'a>(header: &'a Header, packets: &Packets) -> Result<Choice
         }
     }
 
-    choice.audios = group_audio(&audio_streams);
+    choice.audios = group_streams(&audio_streams, could_be_one_mix);
     choice.audios.sort_by_key(|audio| {
         let first = audio.streams[0];
         let is_empty = packets.get(first.index).is_empty();
@@ -186,30 +186,11 @@ fn find_omission(
     }
 }
 
-/// Makes a track of each stream, except that mono streams of one kind may be joined.
-fn group_audio<'a>(streams: &[&'a StreamHeader]) -> Vec<AudioChoice<'a>> {
-    let is_alike = |left: &StreamHeader, right: &StreamHeader| {
-        left.language() == right.language()
-            && find_purpose(left) == find_purpose(right)
-            && left.sample_rate == right.sample_rate
-            && left.codec_name == right.codec_name
-    };
-
-    let mut choices = Vec::new();
-    let mut mono_groups: Vec<Vec<&StreamHeader>> = Vec::new();
-    for &stream in streams {
-        // AMR is decoded from a file of its own, and no master uses it.
-        if stream.channels > 1 || stream.codec_name.starts_with("amr") {
-            choices.push(mix_stream(stream));
-        } else if let Some(group) = mono_groups.iter_mut().find(|group| is_alike(group[0], stream))
-        {
-            group.push(stream);
-        } else {
-            mono_groups.push(vec![stream]);
-        }
-    }
-    choices.extend(mono_groups.iter().flat_map(|group| join_streams(group)));
-    choices
+fn could_be_one_mix(left: &StreamHeader, right: &StreamHeader) -> bool {
+    left.language() == right.language()
+        && find_purpose(left) == find_purpose(right)
+        && left.sample_rate == right.sample_rate
+        && left.codec_name == right.codec_name
 }
 
 /// Returns a title for audio that is not the main audio of the program.

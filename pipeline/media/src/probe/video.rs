@@ -57,6 +57,19 @@ pub fn check_dolby_vision(stream: &StreamHeader) -> Option<Warning> {
     is_incompatible.then(|| Warning::new(WarningCode::DolbyVision, message))
 }
 
+/// Screen recorders leave the fourth byte of a Windows bitmap at 0, so compositing could turn the
+/// whole video black. Players ignore it too.
+fn has_doubtful_alpha(stream: &StreamHeader, container: &str) -> bool {
+    container == "avi" && stream.codec_name == "rawvideo" && stream.pix_fmt == "bgra"
+}
+
+/// Warns if transparency may be ignored.
+pub fn check_alpha(stream: &StreamHeader, container: &str) -> Option<Warning> {
+    let message = "The uncompressed AVI may have transparency, which is ignored. If it has, export \
+        the video as ProRes 4444.";
+    has_doubtful_alpha(stream, container).then(|| Warning::new(WarningCode::AlphaIgnored, message))
+}
+
 fn find_alpha(stream: &StreamHeader, container: &str) -> Option<Alpha> {
     let has_alpha_beside = stream.tags.get("alpha_mode").is_some_and(|mode| mode == "1");
     let has_alpha_format = ALPHA_FORMATS.iter().any(|name| stream.pix_fmt.contains(name));
@@ -65,8 +78,7 @@ fn find_alpha(stream: &StreamHeader, container: &str) -> Option<Alpha> {
         "vp8" if has_alpha_beside => Some(Alpha::BesideVp8),
         "vp9" if has_alpha_beside => Some(Alpha::BesideVp9),
         "png" | "apng" if stream.pix_fmt == "pal8" => Some(Alpha::InFrames),
-        // Screen recorders leave the fourth byte of a Windows bitmap at 0, and players ignore it.
-        "rawvideo" if container == "avi" => None,
+        _ if has_doubtful_alpha(stream, container) => None,
         _ => has_alpha_format.then_some(Alpha::InFrames),
     }
 }

@@ -56,6 +56,19 @@ async fn slow_transparent_pixels_become_black_in_any_format() {
     .await;
 }
 
+#[tokio::test]
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_an_uncompressed_screen_recording_does_not_become_black() {
+    let fixture = Fixture::new();
+    let white = "color=s=128x64:d=0.2,format=gbrap,geq=r=255:g=255:b=255:a=0";
+    let clip =
+        fixture.make("clip.avi", &format!("-f lavfi -i {white} -c:v rawvideo -pix_fmt bgra"));
+
+    let result = fixture.transcode_unchunked(&clip, VIDEO).await;
+    assert_stripes(&result.video(), [255; 4], "bgra");
+    assert_eq!(result.warning_codes(), [WarningCode::AlphaIgnored]);
+}
+
 /// The outputs have the source's size and a smaller one, because ffmpeg converts these differently.
 async fn check_levels(cases: &[(&str, &str, &str)]) {
     let fixture = Fixture::new();
