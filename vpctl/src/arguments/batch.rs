@@ -51,10 +51,10 @@ pub struct BatchStartArguments {
     /// Recipe that says which outputs to make
     #[arg(short, long, default_value = "web", value_name = "NAME")]
     pub recipe: String,
-    /// Take only the files or directories that match, such as '*.mov'; can be repeated
+    /// Take only what matches, such as '*.mov'; can be repeated
     #[arg(long, value_name = "GLOB")]
     pub include: Vec<Pattern>,
-    /// Ignore the files or directories that match, such as 'raw/'; can be repeated
+    /// Ignore what matches, such as 'raw/'; can be repeated
     #[arg(long, value_name = "GLOB")]
     pub exclude: Vec<Pattern>,
     /// Start without an estimate, and without asking
