@@ -370,6 +370,7 @@ export type WarningCode =
   "programs_left_out" |
   "channels_guessed" |
   "dolby_vision" |
+  "alpha_ignored" |
   "closed_captions_lost" |
   "no_captions" |
   "live_input_lost" |

@@ -524,6 +524,7 @@ WarningCode = Literal[
     "programs_left_out",
     "channels_guessed",
     "dolby_vision",
+    "alpha_ignored",
     "closed_captions_lost",
     "no_captions",
     "live_input_lost",

@@ -542,6 +542,7 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       {"const": "programs_left_out", "type": "string"},
       {"const": "channels_guessed", "type": "string"},
       {"const": "dolby_vision", "type": "string"},
+      {"const": "alpha_ignored", "type": "string"},
       {"const": "closed_captions_lost", "type": "string"},
       {"const": "no_captions", "type": "string"},
       {"const": "live_input_lost", "type": "string"},
