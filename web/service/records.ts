@@ -359,19 +359,19 @@ export interface VideoSummary {
 
 // The kind of a warning. Code branches on this, and people read the message.
 export type WarningCode =
-  "video_left_out" |
-  "audio_left_out" |
-  "subtitles_left_out" |
-  "too_many_tracks" |
-  "loudness_missed" |
   "truncated" |
   "damaged_track" |
   "damaged_timestamps" |
   "programs_left_out" |
+  "video_left_out" |
+  "audio_left_out" |
+  "subtitles_left_out" |
+  "too_many_tracks" |
   "channels_guessed" |
   "dolby_vision" |
   "alpha_ignored" |
   "closed_captions_lost" |
+  "loudness_missed" |
   "no_captions" |
   "live_input_lost" |
   "leftover_files";

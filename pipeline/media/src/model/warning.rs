@@ -18,9 +18,13 @@ pub enum WarningCode {
     DamagedTimestamps,
     /// The source is a transport stream with several programs.
     ProgramsLeftOut,
+    /// The source has further video tracks.
     VideoLeftOut,
+    /// An audio track cannot be decoded.
     AudioLeftOut,
+    /// Subtitles are not plain text.
     SubtitlesLeftOut,
+    /// The source has more audio or subtitle tracks than a job takes.
     TooManyTracks,
     /// The source does not say which speakers its audio channels are for.
     ChannelsGuessed,
@@ -30,6 +34,7 @@ pub enum WarningCode {
     AlphaIgnored,
     /// An output lacks the CEA-608 captions that are inside the source's video.
     ClosedCaptionsLost,
+    /// The loudness of an audio track differs from the setting.
     LoudnessMissed,
     /// The recipe asks for generated captions, but there are none.
     NoCaptions,
