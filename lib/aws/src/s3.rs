@@ -13,6 +13,7 @@ use aws_sdk_s3::{
     config::{RequestChecksumCalculation, ResponseChecksumValidation, retry::RetryConfig},
     error::{ProvideErrorMetadata, SdkError},
     operation::get_object::builders::GetObjectFluentBuilder,
+    operation::list_objects_v2::builders::ListObjectsV2FluentBuilder,
     primitives::DateTime,
     types::{Object, OptionalObjectAttributes, RestoreStatus},
 };
@@ -98,7 +99,8 @@ pub struct Listed {
     pub modified_unix_ms: u64,
     /// S3's name for it, such as `STANDARD` or `GLACIER`.
     pub storage_class: String,
-    /// Whether an archived object has a temporary copy that can be read.
+    /// Whether an archived object has a temporary copy that can be read. Only
+    /// [`ObjectStore::list_with_restores`] asks for this.
     pub is_restored: bool,
 }
 
@@ -374,18 +376,18 @@ impl ObjectStore {
         prefix: &str,
         limit: usize,
     ) -> Result<Vec<Listed>, StoreError> {
-        let mut found = Vec::new();
-        let call = self.client.list_objects_v2().bucket(bucket).prefix(prefix);
-        let call = call.optional_object_attributes(OptionalObjectAttributes::RestoreStatus);
-        let mut pages = call.max_keys(limit.min(PAGE_KEYS) as i32).into_paginator().send();
-        while found.len() < limit
-            && let Some(page) = pages.next().await
-        {
-            let page = page.map_err(|error| classify(bucket, prefix, error))?;
-            found.extend(page.contents().iter().filter_map(Listed::from_object));
-        }
-        found.truncate(limit);
-        Ok(found)
+        read_pages(bucket, prefix, limit, self.client.list_objects_v2()).await
+    }
+
+    /// Like [`Self::list`], but also finds out which archived objects are restored.
+    pub async fn list_with_restores(
+        &self,
+        bucket: &str,
+        prefix: &str,
+    ) -> Result<Vec<Listed>, StoreError> {
+        let attribute = OptionalObjectAttributes::RestoreStatus;
+        let call = self.client.list_objects_v2().optional_object_attributes(attribute);
+        read_pages(bucket, prefix, usize::MAX, call).await
     }
 
     /// Deletes an object. Succeeds if it does not exist.
@@ -418,6 +420,26 @@ async fn download(
         reason: error.to_string(),
     })?;
     Ok((body.into_bytes(), etag))
+}
+
+async fn read_pages(
+    bucket: &str,
+    prefix: &str,
+    limit: usize,
+    call: ListObjectsV2FluentBuilder,
+) -> Result<Vec<Listed>, StoreError> {
+    let call = call.bucket(bucket).prefix(prefix).max_keys(limit.min(PAGE_KEYS) as i32);
+    let mut pages = call.into_paginator().send();
+
+    let mut objects = Vec::new();
+    while objects.len() < limit
+        && let Some(page) = pages.next().await
+    {
+        let page = page.map_err(|error| classify(bucket, prefix, error))?;
+        objects.extend(page.contents().iter().filter_map(Listed::from_object));
+    }
+    objects.truncate(limit);
+    Ok(objects)
 }
 
 /// Whether a conditional write has happened.

@@ -165,8 +165,6 @@ impl Ingester {
                 let reason = format!("The job cannot be planned: {error}.");
                 return self.refuse(job, State::Failed, reason).await;
             }
-            // `is_transient` looks for the inner error.
-            Err(vp_store::Error::S3(error)) => return Err(error).context("recipe"),
             Err(error) => return Err(error).context("recipe"),
         };
 
@@ -275,6 +273,7 @@ impl Ingester {
 
 fn is_transient(error: &anyhow::Error) -> bool {
     matches!(error.downcast_ref(), Some(StoreError::Unreachable { .. }))
+        || matches!(error.downcast_ref(), Some(vp_store::Error::S3(StoreError::Unreachable { .. })))
         || matches!(error.downcast_ref(), Some(CloudError::Unreachable { .. }))
         || matches!(error.downcast_ref(), Some(Failure::Interrupted(_)))
 }

@@ -171,10 +171,6 @@ pub struct Finished {
 }
 
 impl Finished {
-    pub fn add_warning(&mut self, warning: Warning) {
-        self.warnings.push(warning);
-    }
-
     /// Joins the messages of all warnings, as the driver does for the job's `reason`.
     pub fn reason(&self) -> Option<String> {
         let messages: Vec<_> = self.warnings.iter().map(|warning| &*warning.message).collect();

@@ -280,7 +280,8 @@ async fn a_listing_says_which_objects_are_archived_or_restored() {
     });
     let body = format!("<ListBucketResult>{}</ListBucketResult>", contents.concat());
 
-    let objects = connect(serve(200, &body).await).await.list("archive", "").await.unwrap();
+    let client = connect(serve(200, &body).await).await;
+    let objects = client.list_with_restores("archive", "").await.unwrap();
     assert!(objects.iter().all(|object| object.storage_class == "GLACIER"));
     assert!(objects.iter().map(|object| object.is_restored).eq([false, false, true]));
 }

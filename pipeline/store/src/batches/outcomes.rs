@@ -58,7 +58,7 @@ impl Outcomes {
     }
 }
 
-/// Fails if there are fewer than `min_count` records, because their items would pass for sound.
+/// Fails if there are fewer than `min_count` records, because their items would count as done.
 async fn list_numbered(
     store: &Store,
     prefix: &str,

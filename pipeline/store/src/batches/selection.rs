@@ -176,7 +176,7 @@ async fn is_empty(store: &Store, directory: &Location) -> Result<bool, StoreErro
 
 async fn list_source(store: &Store, source: &Location) -> Result<Vec<Candidate>, Error> {
     let mut candidates = Vec::new();
-    for object in store.objects.list(&source.bucket, &source.prefix).await? {
+    for object in store.objects.list_with_restores(&source.bucket, &source.prefix).await? {
         // S3's console stores a directory as an empty object.
         let is_directory = object.key.ends_with('/') && object.size == 0;
         if !is_directory && let Some(name) = object.key.strip_prefix(&source.prefix) {

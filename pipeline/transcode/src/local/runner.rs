@@ -189,7 +189,7 @@ impl Runner {
                 Err(failure) if finished.outputs.is_empty() => return Err(failure),
                 Err(failure) => {
                     let message = format!("There are no captions. {}", failure.reason);
-                    finished.add_warning(Warning::new(WarningCode::NoCaptions, message));
+                    finished.warnings.push(Warning::new(WarningCode::NoCaptions, message));
                     return Ok(finished);
                 }
             };

@@ -58,7 +58,7 @@ pub async fn deliver_if_finished(
     match deliver(attempt, &finished.outputs, destination).await {
         Ok(leftovers) => {
             if !leftovers.is_empty() {
-                finished.add_warning(warn_about_leftovers(&leftovers));
+                finished.warnings.push(warn_about_leftovers(&leftovers));
             }
             outcome.finished = Some(Finished { outputs: Vec::new(), ..finished });
         }

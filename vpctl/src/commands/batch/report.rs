@@ -38,8 +38,8 @@ fn list_cells(line: &ReportLine) -> [String; COLUMNS.len()] {
     ]
 }
 
-/// Keeps a cell on one line, and keeps a spreadsheet from running it as a formula. Strangers may
-/// have chosen the names of the files, and the metadata that a reason quotes.
+/// Keeps a cell on one line, and keeps a spreadsheet from running it as a formula. Other users
+/// may have chosen the names of the files, and the metadata that a reason quotes.
 fn escape(cell: &str) -> String {
     let mut text = String::new();
     if cell.trim_start().starts_with(['=', '+', '-', '@']) {
