@@ -202,6 +202,28 @@ async fn every_source_is_reported_and_its_warnings_outlast_its_batch() {
     library.put("results", &key, "damaged").await;
     let lines = library.batch(&["report", &batch.id], 0, &[&key]);
     assert!(lines[1]["reason"].as_str().unwrap().contains("is damaged"), "{lines}");
+
+    let key = keys::batch_omitted(&batch.id, 0);
+    library.put("results", &key, "damaged").await;
+    let lines = library.batch(&["report", &batch.id], 0, &[&key]);
+    assert_eq!(lines.as_array().unwrap().len(), NAMES.len());
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn a_later_batch_repeats_no_warning_that_is_outdated_or_damaged() {
+    let library = Library::create().await;
+    let batch = library.start("web").await;
+    let warning = json!({"code": "leftover_files", "message": "Delete old.mp4."});
+    let warnings = json!({"name": "b.mp4", "job": "j", "warnings": [warning]});
+    library.put("results", &keys::batch_warnings(&batch.id, "000000001"), warnings).await;
+    library.put("results", &keys::batch_warnings(&batch.id, "000000002"), "damaged").await;
+    let progress = BatchProgress { next_item: 6, done: 6, warned: 2, ..BatchProgress::default() };
+    library.end(&batch, progress).await;
+
+    let next = library.start("web").await;
+    assert_eq!(next.names, ["c.mp4"]);
+    assert_eq!(library.batch(&["show", &next.id], 0, &[])["warned"], 0);
 }
 
 #[tokio::test]
@@ -272,10 +294,14 @@ async fn the_job_of_an_item_names_its_batch_and_is_deleted_without_its_source() 
     run_on_job("fetch", 1, &["start batch 0123abcd again"]);
 
     closed["state"] = json!("done");
+    closed["tracks"] = json!([
+        {"index": 1, "description": "audio", "usage": "left_out", "explanation": "it is empty"}
+    ]);
     library.put("results", &keys::closed(job), &closed).await;
     run_on_job("fetch", 1, &["s3://site/video/b.mp4/"]);
     let details = run_on_job("show", 0, &[]);
-    for expected in ["0123abcd", "s3://archive/2019/b.mp4", "s3://site/video/b.mp4/"] {
+    let track = "1 (audio): left out, because it is empty";
+    for expected in ["0123abcd", "s3://archive/2019/b.mp4", "s3://site/video/b.mp4/", track] {
         assert!(details.contains(expected), "{details}");
     }
 

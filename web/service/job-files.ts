@@ -19,7 +19,10 @@ const PLAYBACK_URL_SECONDS = 3600;
 const DOWNLOAD_URL_SECONDS = 5 * 60;
 
 const TEXT_FILE_NAME = /\.(m3u8|mpd|vtt)$/;
-/** Workers write these files, and the service has little memory. A day of video needs 2 MB. */
+/**
+ * Workers write these files, and the service has little memory. For a day of video, an HLS playlist
+ * needs 2 MB, and a DASH manifest of five renditions about 4 MB.
+ */
 const MAX_TEXT_BYTES = 4e6;
 
 /**

@@ -30,6 +30,17 @@ const CLIPS: Clip[] = [
     ffmpeg: [...video(14), ...delay(10), ...audio(2), ...KEEP_TIMES],
     durationS: 14,
   },
+  // The test skips the middle of a clip, so only these two play from padding into real media.
+  {
+    name: "slightly-late-video.mkv",
+    ffmpeg: [...delay(3), ...video(3), ...audio(6), ...KEEP_TIMES],
+    durationS: 6,
+  },
+  {
+    name: "slightly-late-audio.mkv",
+    ffmpeg: [...video(6), ...delay(3), ...audio(3), ...KEEP_TIMES],
+    durationS: 6,
+  },
   {
     name: "gaps-without-padding.mkv",
     ffmpeg: [...delay(0.16), ...video(3, 25), ...audio(3.3), ...KEEP_TIMES],

@@ -54,6 +54,20 @@ test("an output keeps a kind that this version does not know, and the size of it
   assert.deepEqual(outputs, [{ ...output, kind: "animation", language: null }]);
 });
 
+test("a job lists its warnings, without the instances that they name", () => {
+  const warning = { code: "no_captions", message: "It has failed on 10.0.1.17." } as const;
+  const { warnings } = buildJob({
+    submitted,
+    plan: undefined,
+    result: { job, generation: 1, state: "done", warnings: [warning] },
+    damaged: [],
+    closed: undefined,
+    cancelRequested: false,
+    share: undefined,
+  });
+  assert.deepEqual(warnings, [{ code: "no_captions", message: "It has failed on [host]." }]);
+});
+
 test("a playlist is cut to the segments that exist, and names only its own directory", () => {
   const playlist =
     '#EXTM3U\n#EXT-X-MAP:URI="v.mp4"\n#EXTINF:1.99,\na\n#EXTINF:4,\nb\n#EXT-X-ENDLIST\n';

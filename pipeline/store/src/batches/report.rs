@@ -61,7 +61,9 @@ pub async fn read_report(store: &Store, id: &str) -> Result<Listing<ReportLine>,
     }
 
     let omitted = storage::read_omitted(store, &batch, batch.skipped + batch.ignored).await?;
-    report.records.extend(omitted.into_iter().map(|object| ReportLine::omit(&batch, object)));
+    let omitted_lines = omitted.records.into_iter().map(|object| ReportLine::omit(&batch, object));
+    report.records.extend(omitted_lines);
+    report.damaged.extend(omitted.damaged);
     report.records.sort_by(|left, right| left.source.cmp(&right.source));
     Ok(report)
 }

@@ -9,6 +9,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use vp_aws::s3::{Listed, StoreError};
 use vp_jobs::JobId;
 use vp_jobs::location::Location;
+use vp_media::model::warning::WarningCode;
 
 use super::filter::Filter;
 use super::outcomes::{Outcomes, SourceState};
@@ -214,7 +215,8 @@ pub fn advise_on_damage(id: &str, error: StoreError) -> Error {
 }
 
 /// Asks for each directory separately, because the destination may hold far more than the results.
-/// The warnings are copied, because they stay true for as long as those results are kept.
+/// The warnings about the results are copied. If their record is damaged, only transcoding the
+/// video again can tell what the results lack.
 async fn skip_if_results_exist(
     store: &Store,
     destination: &Location,
@@ -228,8 +230,11 @@ async fn skip_if_results_exist(
     let mut skipped = candidate.omit(Cause::Delivered);
     skipped.job = Some(JobId::from_batch(&job.batch.id, job.number).to_string());
     if let Some(key) = &job.warnings_key {
-        let record = storage::require::<ItemWarnings>(store, key).await;
-        skipped.warnings = record.map_err(|error| advise_on_damage(&job.batch.id, error))?.warnings;
+        let record = store.objects.read_intact::<ItemWarnings>(&store.results, key).await?;
+        let Some(ItemWarnings { warnings, .. }) = record else { return Ok(None) };
+        skipped.warnings = warnings;
+        // The operator may have deleted those files since.
+        skipped.warnings.retain(|warning| warning.code != WarningCode::LeftoverFiles);
     }
     Ok(Some(skipped))
 }

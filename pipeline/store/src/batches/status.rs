@@ -217,8 +217,9 @@ async fn read_warnings(
     let mut videos = storage::read_first::<ItemWarnings>(store, &prefix, limit).await?;
 
     let skipped_count = batch.skipped_warned.min((limit - videos.records.len()) as u64);
-    let skipped = storage::read_omitted(store, batch, skipped_count).await;
-    for object in videos.skip_damaged(skipped.map(Some))?.unwrap_or_default() {
+    let skipped = storage::read_omitted(store, batch, skipped_count).await?;
+    videos.damaged.extend(skipped.damaged);
+    for object in skipped.records {
         let job = object.job.unwrap_or_default();
         videos.records.push(ItemWarnings { name: object.name, job, warnings: object.warnings });
     }

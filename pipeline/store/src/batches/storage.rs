@@ -147,18 +147,18 @@ pub async fn read_items(
     Ok(items)
 }
 
-/// Reads the first `count` of the objects that are no items.
+/// Reads the first `count` of the objects that are no items, except for those of damaged pages.
 pub async fn read_omitted(
     store: &Store,
     batch: &Batch,
     count: u64,
-) -> Result<Vec<Omitted>, StoreError> {
+) -> Result<Listing<Omitted>, StoreError> {
     let reads = stream::iter(0..count.div_ceil(ITEMS_PER_PAGE)).map(|number| async move {
-        require::<Vec<Omitted>>(store, &keys::batch_omitted(&batch.id, number)).await
+        require::<Vec<Omitted>>(store, &keys::batch_omitted(&batch.id, number)).await.map(Some)
     });
-    let mut omitted = reads.buffered(CONCURRENT_REQUESTS).try_concat().await?;
-    omitted.truncate(count as usize);
-    Ok(omitted)
+    let pages = Listing::from_reads(reads.buffered(CONCURRENT_REQUESTS).collect::<Vec<_>>().await)?;
+    let records = pages.records.into_iter().flatten().take(count as usize).collect();
+    Ok(Listing { records, damaged: pages.damaged })
 }
 
 /// Reads the first `limit` records whose keys begin with `prefix`.

@@ -350,7 +350,9 @@ async fn slow_a_track_that_is_hard_to_measure_gets_its_loudness_or_a_warning() {
     let above_full_scale = "sin(3000*t)*20:d=1";
     let faint = "sin(3000*t)/9000:d=1";
     let inputs = [short, spike, above_full_scale, faint].join(" -f lavfi -i aevalsrc=");
-    let tracks = "-map 0 -map 1 -map 2 -map 3 -c:a pcm_f32le";
+    // Without different languages, the mono tracks would be joined.
+    let tracks = "-map 0 -map 1 -map 2 -map 3 -c:a pcm_f32le -metadata:s:0 language=eng \
+        -metadata:s:1 language=fra -metadata:s:2 language=ita -metadata:s:3 language=spa";
     let clip = fixture.make("clip.mov", &format!("-f lavfi -i aevalsrc={inputs} {tracks}"));
     set_edits(&mut fixture, &json!({"loudness_lufs": -16}));
 
