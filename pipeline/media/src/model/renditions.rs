@@ -124,6 +124,9 @@ impl Renditions {
         }
 
         if renditions.packages.is_empty() {
+            if source.video_track.is_none() && source.trim.is_some() {
+                return bad("There are no pictures between the start and the end, only audio.");
+            }
             if source.video_track.is_none() {
                 return bad("The file has audio but no pictures: choose the recipe audio.");
             }

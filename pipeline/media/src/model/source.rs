@@ -450,6 +450,27 @@ pub struct Label {
     pub title: Option<String>,
     pub is_default: bool,
     pub is_forced: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub purpose: Option<AudioPurpose>,
+}
+
+/// What an audio track is for, if it is not the main audio of its program.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum AudioPurpose {
+    Description,
+    Commentary,
+    ClearDialogue,
+}
+
+impl AudioPurpose {
+    pub(crate) fn title(self) -> &'static str {
+        match self {
+            Self::Description => "Audio description",
+            Self::Commentary => "Commentary",
+            Self::ClearDialogue => "Clear dialogue",
+        }
+    }
 }
 
 impl Label {

@@ -2,7 +2,7 @@
 //! subtitles as the HLS playlists.
 
 use crate::model::recipe::Codec;
-use crate::model::source::{Label, Size};
+use crate::model::source::{AudioPurpose, Label, Size};
 use crate::model::time::SEGMENT_OFFSET_S;
 use crate::package::file::File;
 use crate::package::hls::vod::choose_target_duration;
@@ -24,7 +24,13 @@ pub fn write_manifest(presentation: &Presentation) -> File {
         sets.push(describe_video(presentation, variants, target_duration));
     }
     for (index, audio) in presentation.audios.iter().enumerate() {
-        let role = if index == 0 { "main" } else { "alternate" };
+        let role = match audio.label.purpose {
+            _ if index == 0 => "main",
+            Some(AudioPurpose::Description) => "description",
+            Some(AudioPurpose::Commentary) => "commentary",
+            Some(AudioPurpose::ClearDialogue) => "enhanced-audio-intelligibility",
+            None => "alternate",
+        };
         sets.push(describe_audio(audio, role, target_duration));
     }
     sets.extend(presentation.subtitles.iter().map(describe_subtitles));

@@ -34,7 +34,7 @@ pub(super) fn list_warnings(
 ) -> Vec<Warning> {
     let mut warnings = list_source_warnings(source, renditions);
     if reports.iter().any(|report| report.has_closed_captions) {
-        warnings.extend(check_closed_captions(renditions));
+        warnings.extend(check_closed_captions(source, renditions));
     }
 
     let mut losses = Losses::default();
@@ -62,13 +62,21 @@ fn is_relevant(code: WarningCode, renditions: &Renditions) -> bool {
 }
 
 /// Warns if a video rendition lacks the closed captions of the source.
-fn check_closed_captions(renditions: &Renditions) -> Option<Warning> {
-    if renditions.videos.iter().all(|video| renditions.keeps_closed_captions(video)) {
+fn check_closed_captions(source: &Source, renditions: &Renditions) -> Option<Warning> {
+    if renditions.videos.is_empty() {
         return None;
     }
-    let message = match renditions.transform() {
-        Some(_) => "The closed captions (CEA-608) are left out, because a transform drops them.",
-        None => "The closed captions (CEA-608) are left out of AV1. Use H.264 to keep them.",
+
+    let are_kept = renditions.videos.iter().all(|video| renditions.keeps_closed_captions(video));
+    let message = if renditions.transform().is_some() {
+        "The closed captions (CEA-608) are left out, because a transform drops them."
+    } else if !are_kept {
+        "The closed captions (CEA-608) are left out of AV1. Use H.264 to keep them."
+    } else if source.trim.is_some_and(|trim| trim.start_s > 0.0) {
+        // A caption travels in the frames before it appears.
+        "The closed caption (CEA-608) that is on screen at the start of the trim may be missing."
+    } else {
+        return None;
     };
     Some(Warning::new(WarningCode::ClosedCaptionsLost, message))
 }

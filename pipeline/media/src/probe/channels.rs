@@ -5,24 +5,27 @@ use std::f64::consts::FRAC_1_SQRT_2;
 use super::ffprobe::StreamHeader;
 use crate::model::source::{Mix, Pan};
 
-/// The speakers that both ffmpeg 5 and 7 can name.
-const SPEAKERS: [&str; 30] = [
+/// The speakers that both ffmpeg 5 and 7 can name. `LFE2` is missing, because the filter `pan`
+/// takes it for `LFE`.
+const SPEAKERS: [&str; 29] = [
     "FL", "FR", "FC", "LFE", "BL", "BR", "FLC", "FRC", "BC", "SL", "SR", "TC", "TFL", "TFC", "TFR",
-    "TBL", "TBC", "TBR", "DL", "DR", "WL", "WR", "SDL", "SDR", "LFE2", "TSL", "TSR", "BFC", "BFL",
-    "BFR",
+    "TBL", "TBC", "TBR", "DL", "DR", "WL", "WR", "SDL", "SDR", "TSL", "TSR", "BFC", "BFL", "BFR",
 ];
 /// Containers without labels for channels, such as Matroska, can name them in the tracks' titles.
-const SPEAKER_WORDS: [(&str, &[&str]); 8] = [
-    ("FL", &["l", "fl", "left"]),
-    ("FR", &["r", "fr", "right"]),
+const SPEAKER_WORDS: [(&str, &[&str]); 10] = [
+    ("FL", &["l", "fl", "lf", "left"]),
+    ("FR", &["r", "fr", "rf", "right"]),
     ("FC", &["c", "fc", "center", "centre", "dialog", "dialogue"]),
-    ("LFE", &["lfe", "sub", "subwoofer"]),
-    ("SL", &["ls", "sl"]),
-    ("SR", &["rs", "sr"]),
+    ("LFE", &["lfe", "sub", "subwoofer", "frequency"]),
+    ("SL", &["ls", "sl", "lss"]),
+    ("SR", &["rs", "sr", "rss"]),
+    ("BL", &["lb", "lrs", "lsr"]),
+    ("BR", &["rb", "rrs", "rsr"]),
     ("DL", &["lt"]),
     ("DR", &["rt"]),
 ];
-const BEHIND_WORDS: [&str; 4] = ["back", "rear", "side", "surround"];
+const BACK_WORDS: [&str; 2] = ["back", "rear"];
+const SIDE_WORDS: [&str; 2] = ["side", "surround"];
 /// These words of a title do not say to which mix a channel belongs.
 const NEUTRAL_WORDS: [&str; 7] = ["a", "audio", "ch", "channel", "front", "mono", "track"];
 /// The order of SMPTE ST 2035 and EBU R 123.
@@ -53,7 +56,7 @@ fn pan_speaker(speaker: &str) -> Pan {
     let (left, right) = match speaker {
         "FL" | "DL" | "FLC" => (1.0, 0.0),
         "FR" | "DR" | "FRC" => (0.0, 1.0),
-        "LFE" | "LFE2" => (0.0, 0.0),
+        "LFE" => (0.0, 0.0),
         _ if speaker.ends_with('L') => (FRAC_1_SQRT_2, 0.0),
         _ if speaker.ends_with('R') => (0.0, FRAC_1_SQRT_2),
         _ => (FRAC_1_SQRT_2, FRAC_1_SQRT_2),
@@ -64,7 +67,8 @@ fn pan_speaker(speaker: &str) -> Pan {
 /// Parses a layout that has no name, which ffprobe prints as `3 channels (FL+FR+BL)`.
 fn list_speakers(layout: &str) -> Option<Vec<&'static str>> {
     let (_, names) = layout.strip_suffix(')')?.split_once(" channels (")?;
-    names.split('+').map(|name| SPEAKERS.into_iter().find(|speaker| *speaker == name)).collect()
+    let names = names.split('+').map(|name| if name == "LFE2" { "LFE" } else { name });
+    names.map(|name| SPEAKERS.into_iter().find(|speaker| *speaker == name)).collect()
 }
 
 /// Returns whether a named layout has overhead speakers, which ffmpeg's downmix would drop.
@@ -141,11 +145,13 @@ pub fn find_speaker(stream: &StreamHeader) -> Option<&'static str> {
     if let Some([speaker]) = list_speakers(&stream.channel_layout).as_deref() {
         return Some(speaker);
     }
-    let words = list_title_words(stream);
-    let is_behind = words.iter().any(|word| BEHIND_WORDS.contains(&word.as_str()));
+    let words = stream.list_title_words();
+    let has_any = |wanted: &[&str]| words.iter().any(|word| wanted.contains(&word.as_str()));
     match words.iter().find_map(|word| parse_speaker_word(word))? {
-        "FL" if is_behind => Some("SL"),
-        "FR" if is_behind => Some("SR"),
+        "FL" if has_any(&BACK_WORDS) => Some("BL"),
+        "FR" if has_any(&BACK_WORDS) => Some("BR"),
+        "FL" if has_any(&SIDE_WORDS) => Some("SL"),
+        "FR" if has_any(&SIDE_WORDS) => Some("SR"),
         speaker => Some(speaker),
     }
 }
@@ -155,19 +161,14 @@ fn parse_speaker_word(word: &str) -> Option<&'static str> {
     Some(speaker)
 }
 
-fn list_title_words(stream: &StreamHeader) -> Vec<String> {
-    let title = stream.title().unwrap_or_default().to_lowercase();
-    let words = title.split(|character: char| !character.is_alphabetic());
-    words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
-}
-
 /// Returns the words of the title that could name a mix or a language, as in `French Left`.
 fn name_mix(stream: &StreamHeader) -> Vec<String> {
-    let mut words = list_title_words(stream);
+    let mut words = stream.list_title_words();
     words.retain(|word| {
         let word = word.as_str();
         parse_speaker_word(word).is_none()
-            && !BEHIND_WORDS.contains(&word)
+            && !BACK_WORDS.contains(&word)
+            && !SIDE_WORDS.contains(&word)
             && !NEUTRAL_WORDS.contains(&word)
     });
     words
@@ -185,10 +186,26 @@ pub fn group_streams<'a>(
         .partition(|stream| stream.channels == 1 && !stream.codec_name.starts_with("amr"));
 
     let mut choices: Vec<_> = others.into_iter().map(mix_stream).collect();
+    if streams.len() > 1
+        && let Some(choice) = choices.iter_mut().find(|choice| has_only_centre(choice.streams[0]))
+    {
+        let index = choice.streams[0].index;
+        choice.guess = Some(format!(
+            "Track {index} has a centre but no left and right. vp joins only mono tracks, so the \
+             other tracks may lack the dialogue."
+        ));
+    }
+
     for group in gather(&mono_streams, is_alike) {
         choices.extend(join_streams(&group));
     }
     choices
+}
+
+/// Returns whether a stream has the centre of a mix whose front pair must be elsewhere.
+fn has_only_centre(stream: &StreamHeader) -> bool {
+    let speakers = list_speakers(&stream.channel_layout).unwrap_or_default();
+    speakers.contains(&"FC") && !speakers.contains(&"FL")
 }
 
 /// Divides streams into groups of those that are alike, and keeps their order.
@@ -206,10 +223,35 @@ fn gather<'a>(
     groups
 }
 
+/// Groups streams by the mix that their titles name. A surround mix that lacks a speaker also gets
+/// a single stream for it, whose title may say more, as in `Center (Voice)`.
+fn gather_by_title<'a>(streams: &[&'a StreamHeader]) -> Vec<Vec<&'a StreamHeader>> {
+    let groups = gather(streams, |left, right| name_mix(left) == name_mix(right));
+    let (singles, mut groups): (Vec<_>, Vec<_>) =
+        groups.into_iter().partition(|group| group.len() == 1);
+
+    for single in singles {
+        let speaker = find_speaker(single[0]);
+        let lacks_speaker = |group: &&mut Vec<&StreamHeader>| {
+            let speakers: Vec<_> = group.iter().map(|stream| find_speaker(stream)).collect();
+            let is_surround = speakers.contains(&Some("SL")) || speakers.contains(&Some("BL"));
+            is_surround && speaker.is_some() && !speakers.contains(&speaker)
+        };
+        match groups.iter_mut().find(lacks_speaker) {
+            Some(group) => {
+                group.extend(single);
+                group.sort_by_key(|stream| stream.index);
+            }
+            None => groups.push(single),
+        }
+    }
+    groups
+}
+
 /// Makes tracks of mono streams that could form mixes, because they have one language and purpose.
 fn join_streams<'a>(streams: &[&'a StreamHeader]) -> Vec<AudioChoice<'a>> {
     let mut choices = Vec::new();
-    for group in gather(streams, |left, right| name_mix(left) == name_mix(right)) {
+    for group in gather_by_title(streams) {
         // Masters and cameras store channels as PCM. Compressed tracks are more often languages.
         if group.iter().any(|stream| find_speaker(stream).is_some()) {
             choices.extend(join_labelled(&group));

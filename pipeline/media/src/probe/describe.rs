@@ -124,7 +124,8 @@ impl ProbedFile<'_> {
         let mut label = read_label(stream);
         let is_named_after_channel = audio.streams.len() > 1 && find_speaker(stream).is_some();
         label.title.take_if(|_| is_named_after_channel);
-        label.title = label.title.or_else(|| find_purpose(stream).map(str::to_owned));
+        label.purpose = find_purpose(stream);
+        label.title = label.title.or(label.purpose.map(|purpose| purpose.title().to_owned()));
 
         AudioTrack {
             stream: stream.to_stream(),
@@ -213,5 +214,6 @@ fn read_label(stream: &StreamHeader) -> Label {
         title: stream.title(),
         is_default: stream.has_disposition("default"),
         is_forced: stream.has_disposition("forced"),
+        purpose: None,
     }
 }

@@ -189,6 +189,15 @@ impl StreamHeader {
         self.tags.get("title").or_else(|| self.tags.get("name"))
     }
 
+    /// Returns the words of the title, in lower case. MP4 and MOV often have it as the name of the
+    /// handler, which otherwise only names the muxer, as in `L-SMASH Audio Handler`.
+    pub fn list_title_words(&self) -> Vec<String> {
+        let handler = self.tags.get("handler_name").filter(|name| !name.contains("Handle"));
+        let title = self.title().or(handler).unwrap_or_default().to_lowercase();
+        let words = title.split(|character: char| !character.is_alphabetic());
+        words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
+    }
+
     pub fn time_base(&self) -> TimeBase {
         TimeBase(parse_ratio(&self.time_base).unwrap_or(Rational64::ONE))
     }

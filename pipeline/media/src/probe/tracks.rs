@@ -5,11 +5,17 @@ use std::cmp::Reverse;
 use super::channels::{AudioChoice, group_streams};
 use super::ffprobe::{Header, Packets, StreamHeader};
 use crate::error::{BadVideo, bad};
+use crate::model::source::AudioPurpose;
 use crate::model::tracks::{SourceTrack, TrackUse};
 use crate::model::warning::{Warning, WarningCode};
 
 const TEXT_SUBTITLE_CODECS: &[&str] =
     &["ass", "ssa", "subrip", "srt", "webvtt", "mov_text", "text", "microdvd", "subviewer"];
+/// These occur in the titles of such tracks in English, German and the Romance languages.
+const DESCRIPTION_STEMS: &[&str] = &["descri", "deskri"];
+const COMMENTARY_STEMS: &[&str] = &["comment", "komment", "coment"];
+/// The rest of a title such as `Film without commentary` says what the track is not.
+const NEGATIONS: &[&str] = &["no", "non", "without", "ohne", "sans", "sem", "senza", "sin"];
 /// Further audio or subtitle streams are left out, because each one needs an encoder.
 const MAX_TRACKS: usize = 64;
 /// The list of all tracks is part of the plan and the result, so it must stay small.
@@ -193,23 +199,29 @@ fn could_be_one_mix(left: &StreamHeader, right: &StreamHeader) -> bool {
         && left.codec_name == right.codec_name
 }
 
-/// Returns a title for audio that is not the main audio of the program.
-pub fn find_purpose(stream: &StreamHeader) -> Option<&'static str> {
-    let title = stream.title().unwrap_or_default().to_lowercase();
-    let has_title = |words: &[&str]| words.iter().any(|word| title.contains(word));
+/// Returns `None` for the main audio of the program.
+pub fn find_purpose(stream: &StreamHeader) -> Option<AudioPurpose> {
+    let mut words = stream.list_title_words();
+    if let Some(position) = words.iter().position(|word| NEGATIONS.contains(&word.as_str())) {
+        words.truncate(position);
+    }
+    let has_stem =
+        |stems: &[&str]| words.iter().any(|word| stems.iter().any(|stem| word.contains(stem)));
+    let has_abbreviation = words.iter().any(|word| matches!(word.as_str(), "ad" | "dvs"));
     // Broadcasters in Europe mark an audio description with these language codes.
     let has_description_code = matches!(stream.language().as_deref(), Some("qad" | "nar"));
 
     if stream.has_disposition("visual_impaired")
         || stream.has_disposition("descriptions")
         || has_description_code
-        || has_title(&["description", "descriptive", "described"])
+        || has_abbreviation
+        || has_stem(DESCRIPTION_STEMS)
     {
-        Some("Audio description")
-    } else if stream.has_disposition("comment") || has_title(&["commentary"]) {
-        Some("Commentary")
+        Some(AudioPurpose::Description)
+    } else if stream.has_disposition("comment") || has_stem(COMMENTARY_STEMS) {
+        Some(AudioPurpose::Commentary)
     } else if stream.has_disposition("hearing_impaired") {
-        Some("Clear dialogue")
+        Some(AudioPurpose::ClearDialogue)
     } else {
         None
     }
@@ -262,7 +274,7 @@ fn describe_stream(stream: &StreamHeader, usage: TrackUse, explanation: String) 
     }
     facts.extend(stream.language());
     if stream.codec_type == "audio" {
-        facts.extend(find_purpose(stream).map(str::to_lowercase));
+        facts.extend(find_purpose(stream).map(|purpose| purpose.title().to_lowercase()));
     }
     facts.retain(|fact| !fact.is_empty());
 

@@ -32,7 +32,9 @@ fn build_stream(index: usize, words: &str) -> Value {
             ("undecodable", _) => stream["sample_fmt"] = json!(""),
             ("as", speaker) => stream["channel_layout"] = json!(format!("1 channels ({speaker})")),
             ("layout", name) => stream["channel_layout"] = json!(name.replace('_', " ")),
-            (tag @ ("language" | "title"), value) => stream["tags"][tag] = json!(value),
+            (tag @ ("language" | "title" | "handler_name"), value) => {
+                stream["tags"][tag] = json!(value)
+            }
             ("is", disposition) => stream["disposition"][disposition] = json!(1),
             ("packets", count) => stream["packets"] = json!(count.parse::<u32>().unwrap()),
             ("program", number) => stream["program"] = json!(number),
@@ -82,6 +84,9 @@ const CASES: &[(&str, &str, &[WarningCode])] = &[
     ("aac:2 is:visual_impaired is:default, aac:2", "1 0", &[]),
     ("aac:2 is:comment, aac:2 is:hearing_impaired, aac:2", "2 0 1", &[]),
     ("aac:2 title:Commentary is:default, aac:2 language:qad, aac:2", "2 0 1", &[]),
+    ("aac:2 title:English_AD, aac:2 title:Audiodeskription, aac:2 title:Road", "2 0 1", &[]),
+    ("aac:2 handler_name:Commentary, aac:2 handler_name:Main", "1 0", &[]),
+    ("aac:2 title:Film_(no_commentary), aac:2", "0 1", &[]),
     ("aac:2 is:default packets:0, aac:2", "1 0", &[]),
     ("video:720, aac:2 undecodable, aac:2", "0 2", &[AudioLeftOut]),
     ("video:720, aac:0", "0", &[AudioLeftOut]),
@@ -98,6 +103,12 @@ const CASES: &[(&str, &str, &[WarningCode])] = &[
     ("pcm title:Stereo_L, pcm title:Stereo_R", "0+1", &[]),
     ("pcm title:Left, pcm title:Right, pcm title:Center, pcm title:Subwoofer, \
       pcm title:Rear_Left, pcm title:Rear_Right", "0+1+2+3+4+5", &[]),
+    ("pcm title:Left, pcm title:Right, pcm title:Center_(Voice), pcm title:Low_Frequency_Effects, \
+      pcm title:Left_Surround, pcm title:Right_Surround", "0+1+2+3+4+5", &[]),
+    ("pcm title:Lf, pcm title:Rf, pcm title:C, pcm title:Back_Left, pcm title:Back_Right, \
+      pcm title:Side_Left, pcm title:Side_Right", "0+1+2+3+4+5+6", &[]),
+    ("pcm title:Left, pcm title:Right, pcm title:Spanish_Dialog", "0+1 2", &[]),
+    ("pcm:2, pcm:2 layout:2_channels_(FC+LFE)", "0 1", &[ChannelsGuessed]),
     ("pcm title:English_L, pcm title:French_L, pcm title:English_R, pcm title:French_R",
         "0+2 1+3", &[]),
     ("pcm title:Left, pcm title:Right, pcm title:Spanish", "0+1 2", &[]),
@@ -110,6 +121,9 @@ const CASES: &[(&str, &str, &[WarningCode])] = &[
     ("aac, aac", "0 1", &[ChannelsGuessed]),
     ("pcm language:eng, pcm language:fra", "0 1", &[]),
     ("pcm title:English, pcm title:French", "0 1", &[ChannelsGuessed]),
+    ("pcm handler_name:English, pcm handler_name:French", "0 1", &[ChannelsGuessed]),
+    ("pcm handler_name:L-SMASH_Handler, pcm handler_name:L-SMASH_Handler", "0+1",
+        &[ChannelsGuessed]),
     ("aac title:EN, aac title:FR", "0 1", &[ChannelsGuessed]),
     ("aac title:LT, aac title:FR", "0 1", &[ChannelsGuessed]),
     ("pcm:6", "0", &[ChannelsGuessed]),

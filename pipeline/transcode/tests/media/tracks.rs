@@ -96,6 +96,9 @@ async fn slow_any_channel_layout_is_mixed_down() {
     let even: Vec<u32> = (0..10).step_by(2).collect();
     let odd: Vec<u32> = (1..10).step_by(2).collect();
     let wav = "-c:a pcm_s16le -f wav";
+    // The speakers of 22.2 in ffmpeg's order, of which 3 and 18 are the LFEs.
+    let left_of_24 = vec![0, 2, 4, 6, 8, 9, 11, 12, 13, 15, 16, 19, 21, 22];
+    let right_of_24 = vec![1, 2, 5, 7, 8, 10, 11, 13, 14, 16, 17, 20, 21, 23];
     let ambisonics = "-c:a libopus -mapping_family 2 -f matroska";
 
     for (channels, layout, format, left, right) in [
@@ -105,6 +108,7 @@ async fn slow_any_channel_layout_is_mixed_down() {
         (10, "0x3ff", "-c:a pcm_s16le -f matroska", even, odd),
         (4, "4.0", ambisonics, vec![0, 1], vec![0, 1]),
         (10, "FL+FR+FC+LFE+BL+BR+TFL+TFR+TBL+TBR", wav, vec![0, 2, 4, 6, 8], vec![1, 2, 5, 7, 9]),
+        (24, "22.2", "-c:a wavpack -f wv", left_of_24, right_of_24),
     ] {
         let tones = build_tones(channels, 1);
         let clip = fixture.make("clip", &format!("-f lavfi -i {tones}:c={layout} {format}"));

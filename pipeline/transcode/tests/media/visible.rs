@@ -178,8 +178,8 @@ pub fn read_caption_words(path: &Path) -> Vec<&'static str> {
 
 #[tokio::test]
 #[ignore = "needs ffmpeg: run make test"]
-async fn closed_captions_are_kept_in_h264_and_reported_for_av1() {
-    let fixture = Fixture::new();
+async fn closed_captions_are_kept_in_h264_and_reported_for_av1_and_trims() {
+    let mut fixture = Fixture::new();
     let clip = make_captioned_clip(&fixture);
 
     let result = fixture.transcode_chunked(&clip, VIDEO).await;
@@ -188,6 +188,10 @@ async fn closed_captions_are_kept_in_h264_and_reported_for_av1() {
 
     let av1 = "{name: video.mp4, kind: transcode, video: {codec: av1}}";
     let result = fixture.transcode_unchunked(&clip, av1).await;
+    assert_eq!(result.warning_codes(), [WarningCode::ClosedCaptionsLost]);
+
+    fixture.edits = Some(r#"{"start_s": 2.5, "end_s": 5}"#.to_owned());
+    let result = fixture.transcode_unchunked(&clip, VIDEO).await;
     assert_eq!(result.warning_codes(), [WarningCode::ClosedCaptionsLost]);
 }
 

@@ -6,7 +6,7 @@ use m3u8_rs::{
 };
 
 use crate::model::recipe::Codec;
-use crate::model::source::{Label, Size};
+use crate::model::source::{AudioPurpose, Label, Size};
 use crate::package::presentation::AAC_LC;
 
 /// `EXT-X-MAP` in an ordinary media playlist needs at least version 6.
@@ -75,9 +75,13 @@ pub fn create_group<'a>(
         // The default is the first audio track, or the first subtitles that the source marks so.
         let has_default = group.iter().any(|member| member.default);
         let is_default = !has_default && (is_audio || label.is_default);
-        let is_ambiguous = group
-            .iter()
-            .any(|member| member.language == language && member.forced == label.is_forced);
+        let characteristics = label.purpose.and_then(find_characteristic).map(str::to_owned);
+        let is_commentary = label.purpose == Some(AudioPurpose::Commentary);
+        let is_ambiguous = group.iter().any(|member| {
+            member.language == language
+                && member.forced == label.is_forced
+                && member.characteristics == characteristics
+        });
 
         group.push(AlternativeMedia {
             media_type: media_type.clone(),
@@ -85,13 +89,23 @@ pub fn create_group<'a>(
             uri: Some(uri),
             name: choose_unique_name(label, fallback_name, &group),
             default: is_default,
-            autoselect: is_default || !is_ambiguous,
+            autoselect: is_default || !(is_ambiguous || is_commentary),
             forced: label.is_forced,
             language,
+            characteristics,
             ..AlternativeMedia::default()
         });
     }
     group
+}
+
+/// A player selects a track with such a characteristic only for viewers who have asked for it.
+fn find_characteristic(purpose: AudioPurpose) -> Option<&'static str> {
+    match purpose {
+        AudioPurpose::Description => Some("public.accessibility.describes-video"),
+        AudioPurpose::ClearDialogue => Some("public.accessibility.enhances-speech-intelligibility"),
+        AudioPurpose::Commentary => None,
+    }
 }
 
 /// Names the next member of a group, whose names must all differ (section 4.3.4.1.1).
@@ -203,6 +217,30 @@ mod tests {
         });
         String::from_utf8(write_master(variants.collect(), Vec::new(), has_closed_captions))
             .unwrap()
+    }
+
+    #[test]
+    fn no_player_takes_a_description_or_a_commentary_for_the_audio_of_its_language() {
+        let create_label = |(language, purpose): (&str, _)| Label {
+            language: Some(language.to_owned()),
+            purpose,
+            ..Label::default()
+        };
+        let labels = [
+            ("eng", None),
+            ("deu", Some(AudioPurpose::Description)),
+            ("fra", Some(AudioPurpose::Commentary)),
+        ]
+        .map(create_label);
+        let members = labels.iter().map(|label| (String::new(), label));
+        let group = create_group(&AlternativeMediaType::Audio, members);
+
+        let selections: Vec<_> = group
+            .iter()
+            .map(|member| (member.autoselect, member.characteristics.as_deref()))
+            .collect();
+        let description = Some("public.accessibility.describes-video");
+        assert_eq!(selections, [(true, None), (true, description), (false, None)]);
     }
 
     #[test]
