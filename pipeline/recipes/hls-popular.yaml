@@ -1,6 +1,6 @@
 # Works like `hls`, but spends two to three times the CPU time on better compression. That pays
 # for videos that are watched often.
-summary: Streaming (HLS, for popular videos)
+summary: Streaming (HLS, smaller)
 outputs:
   - name: hls.m3u8
     kind: hls
