@@ -124,11 +124,8 @@ impl Renditions {
         }
 
         if renditions.packages.is_empty() {
-            if source.video_track.is_none() && source.trim.is_some() {
-                return bad("There are no pictures between the start and the end, only audio.");
-            }
             if source.video_track.is_none() {
-                return bad("The file has audio but no pictures: choose the recipe audio.");
+                return bad("There is only audio to transcode: choose the recipe audio.");
             }
             if source.audio_tracks.is_empty() {
                 return bad("The file has pictures but no audio.");

@@ -24,13 +24,7 @@ pub fn write_manifest(presentation: &Presentation) -> File {
         sets.push(describe_video(presentation, variants, target_duration));
     }
     for (index, audio) in presentation.audios.iter().enumerate() {
-        let role = match audio.label.purpose {
-            _ if index == 0 => "main",
-            Some(AudioPurpose::Description) => "description",
-            Some(AudioPurpose::Commentary) => "commentary",
-            Some(AudioPurpose::ClearDialogue) => "enhanced-audio-intelligibility",
-            None => "alternate",
-        };
+        let role = choose_audio_role(index, audio.label.purpose);
         sets.push(describe_audio(audio, role, target_duration));
     }
     sets.extend(presentation.subtitles.iter().map(describe_subtitles));
@@ -71,6 +65,17 @@ fn describe_video(
             .attribute("width", width)
             .attribute("height", height)
     }))
+}
+
+/// The first track is the one that players should play, whatever it is for.
+fn choose_audio_role(index: usize, purpose: Option<AudioPurpose>) -> &'static str {
+    match purpose {
+        _ if index == 0 => "main",
+        Some(AudioPurpose::Description) => "description",
+        Some(AudioPurpose::Commentary) => "commentary",
+        Some(AudioPurpose::ClearDialogue) => "enhanced-audio-intelligibility",
+        None => "alternate",
+    }
 }
 
 fn describe_audio(audio: &Audio, role: &str, target_duration: u64) -> Element {
@@ -215,6 +220,14 @@ fn escape(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_first_audio_track_is_the_main_one() {
+        let description = Some(AudioPurpose::Description);
+        assert_eq!(choose_audio_role(0, description), "main");
+        assert_eq!(choose_audio_role(1, description), "description");
+        assert_eq!(choose_audio_role(1, None), "alternate");
+    }
 
     #[test]
     fn the_title_of_a_track_cannot_break_the_manifest() {

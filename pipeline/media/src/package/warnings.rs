@@ -63,16 +63,12 @@ fn is_relevant(code: WarningCode, renditions: &Renditions) -> bool {
 
 /// Warns if a video rendition lacks the closed captions of the source.
 fn check_closed_captions(source: &Source, renditions: &Renditions) -> Option<Warning> {
-    if renditions.videos.is_empty() {
-        return None;
-    }
-
     let are_kept = renditions.videos.iter().all(|video| renditions.keeps_closed_captions(video));
-    let message = if renditions.transform().is_some() {
-        "The closed captions (CEA-608) are left out, because a transform drops them."
-    } else if !are_kept {
-        "The closed captions (CEA-608) are left out of AV1. Use H.264 to keep them."
-    } else if source.trim.is_some_and(|trim| trim.start_s > 0.0) {
+    let starts_late = source.trim.is_some_and(|trim| trim.start_s > 0.0);
+
+    let message = if !are_kept {
+        "The closed captions (CEA-608) are left out. Only H.264 without a transform keeps them."
+    } else if starts_late && !renditions.videos.is_empty() {
         // A caption travels in the frames before it appears.
         "The closed caption (CEA-608) that is on screen at the start of the trim may be missing."
     } else {

@@ -192,10 +192,20 @@ impl StreamHeader {
     /// Returns the words of the title, in lower case. MP4 and MOV often have it as the name of the
     /// handler, which otherwise only names the muxer, as in `L-SMASH Audio Handler`.
     pub fn list_title_words(&self) -> Vec<String> {
+        self.list_title_phrases().concat()
+    }
+
+    /// Returns the words of each part of the title, such as `Dr. No` and `Commentary`.
+    pub fn list_title_phrases(&self) -> Vec<Vec<String>> {
         let handler = self.tags.get("handler_name").filter(|name| !name.contains("Handle"));
         let title = self.title().or(handler).unwrap_or_default().to_lowercase();
-        let words = title.split(|character: char| !character.is_alphabetic());
-        words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
+
+        let list_words = |phrase: &str| {
+            let words = phrase.split(|character: char| !character.is_alphabetic());
+            words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
+        };
+        let phrases = title.split(" - ").flat_map(|part| part.split([',', ':', '(', '[', '–']));
+        phrases.map(list_words).collect()
     }
 
     pub fn time_base(&self) -> TimeBase {

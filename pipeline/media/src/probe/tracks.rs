@@ -14,7 +14,7 @@ const TEXT_SUBTITLE_CODECS: &[&str] =
 /// These occur in the titles of such tracks in English, German and the Romance languages.
 const DESCRIPTION_STEMS: &[&str] = &["descri", "deskri"];
 const COMMENTARY_STEMS: &[&str] = &["comment", "komment", "coment"];
-/// The rest of a title such as `Film without commentary` says what the track is not.
+/// After one of these, a title such as `Film without commentary` says what the track is not.
 const NEGATIONS: &[&str] = &["no", "non", "without", "ohne", "sans", "sem", "senza", "sin"];
 /// Further audio or subtitle streams are left out, because each one needs an encoder.
 const MAX_TRACKS: usize = 64;
@@ -199,12 +199,26 @@ fn could_be_one_mix(left: &StreamHeader, right: &StreamHeader) -> bool {
         && left.codec_name == right.codec_name
 }
 
+/// Returns the words of the title, apart from the one that each negation denies.
+fn list_affirmed_words(stream: &StreamHeader) -> Vec<String> {
+    let mut affirmed = Vec::new();
+    for phrase in stream.list_title_phrases() {
+        // In `without audio description`, the denied word is `description`.
+        let mut words = phrase.into_iter().filter(|word| word != "audio");
+        while let Some(word) = words.next() {
+            if NEGATIONS.contains(&word.as_str()) {
+                words.next();
+            } else {
+                affirmed.push(word);
+            }
+        }
+    }
+    affirmed
+}
+
 /// Returns `None` for the main audio of the program.
 pub fn find_purpose(stream: &StreamHeader) -> Option<AudioPurpose> {
-    let mut words = stream.list_title_words();
-    if let Some(position) = words.iter().position(|word| NEGATIONS.contains(&word.as_str())) {
-        words.truncate(position);
-    }
+    let words = list_affirmed_words(stream);
     let has_stem =
         |stems: &[&str]| words.iter().any(|word| stems.iter().any(|stem| word.contains(stem)));
     let has_abbreviation = words.iter().any(|word| matches!(word.as_str(), "ad" | "dvs"));

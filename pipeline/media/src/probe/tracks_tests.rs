@@ -33,7 +33,7 @@ fn build_stream(index: usize, words: &str) -> Value {
             ("as", speaker) => stream["channel_layout"] = json!(format!("1 channels ({speaker})")),
             ("layout", name) => stream["channel_layout"] = json!(name.replace('_', " ")),
             (tag @ ("language" | "title" | "handler_name"), value) => {
-                stream["tags"][tag] = json!(value)
+                stream["tags"][tag] = json!(value.replace('_', " "))
             }
             ("is", disposition) => stream["disposition"][disposition] = json!(1),
             ("packets", count) => stream["packets"] = json!(count.parse::<u32>().unwrap()),
@@ -87,6 +87,8 @@ const CASES: &[(&str, &str, &[WarningCode])] = &[
     ("aac:2 title:English_AD, aac:2 title:Audiodeskription, aac:2 title:Road", "2 0 1", &[]),
     ("aac:2 handler_name:Commentary, aac:2 handler_name:Main", "1 0", &[]),
     ("aac:2 title:Film_(no_commentary), aac:2", "0 1", &[]),
+    ("aac:2 title:Without_audio_description, aac:2", "0 1", &[]),
+    ("aac:2 title:No_Way_Out_Commentary, aac:2 title:Dr._No_-_Commentary, aac:2", "2 0 1", &[]),
     ("aac:2 is:default packets:0, aac:2", "1 0", &[]),
     ("video:720, aac:2 undecodable, aac:2", "0 2", &[AudioLeftOut]),
     ("video:720, aac:0", "0", &[AudioLeftOut]),
