@@ -142,6 +142,7 @@ async fn sidecars_hidden_and_excluded_files_are_counted_and_not_tried() {
         let counts = json!([status["total"], status["skipped"], status["ignored"]]);
         assert_eq!(counts, json!([0, skipped, ignored]), "{patterns:?}");
     }
+    library.batch(&[&start[..], &["--include", "*.MP4"]].concat(), 0, &["selects no file"]);
     library.batch(&[&start[..], &["--include", "[a"]].concat(), 64, &["--include"]);
 }
 

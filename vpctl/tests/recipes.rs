@@ -164,6 +164,9 @@ async fn damaged_recipes_and_captions_are_named_and_can_be_replaced() {
     assert_eq!(succeed(&store, &["recipes", "show", "own"]), build_yaml(20));
 
     damage("cluster", keys::RECIPE_CATALOG, &["recipes", "list"]).await;
+    let error = recipes.load("web", None).await.unwrap_err();
+    assert!(matches!(error, vp_store::Error::Recipe(_)), "a job would not name it: {error}");
+    run(&mut build_command(&store, &["submit", "own.yaml"]), 1, &[keys::RECIPE_CATALOG]);
     let reported = store.ship_recipes().await.unwrap().to_string();
     assert!(reported.contains(keys::RECIPE_CATALOG) && reported.contains("delete-damaged"));
     assert!(succeed(&store, &["recipes", "delete-damaged"]).contains("is deleted"));

@@ -4,6 +4,7 @@ import { render } from "preact";
 import { loadMe } from "./account.tsx";
 import { App, loadRecipes } from "./app.tsx";
 import { connect } from "./events.ts";
+import { runAction } from "./notices.ts";
 import { retry } from "./retry.ts";
 import { waitForSignIn } from "./session.tsx";
 import { loadStreams } from "./streams.tsx";
@@ -18,6 +19,6 @@ if (location.pathname.startsWith("/watch/")) {
   render(<App />, root);
   const user = await waitForSignIn();
   connect();
-  for (const load of [loadRecipes, loadMe, loadStreams]) void retry(load);
+  for (const load of [loadRecipes, loadMe, loadStreams]) void runAction(() => retry(load));
   void restoreUploads(user);
 }

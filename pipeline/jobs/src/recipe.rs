@@ -21,6 +21,9 @@ pub enum RecipeError {
     UnknownVersion { name: String, version: String },
     #[error("{key} is damaged, so the recipe {name:?} must be added again")]
     Damaged { name: String, key: String },
+    /// The text names the catalog, and says how to repair it.
+    #[error("{0}")]
+    DamagedCatalog(String),
     #[error("there is no function {0:?}; `vpctl functions add DIR` adds it")]
     UnknownFunction(String),
     #[error("its function {0} was removed; upload the video again with a current recipe")]

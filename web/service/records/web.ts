@@ -154,7 +154,7 @@ export interface OidcSettings {
   // Members of these groups may sign in.
   groups: string[];
   groups_claim: string;
-  // The URL begins with `https://` or `http://`.
+  // The URL must begin with `https://` or `http://`.
   issuer: string;
   // The sign-in button shows this name.
   name: string;
@@ -297,7 +297,7 @@ export interface WebhookSettings {
   allow_private: boolean;
   // It has at least 24 bytes. Create one with `echo whsec_$(openssl rand -base64 32)`.
   secret: string;
-  // The URL begins with `https://` or `http://`.
+  // The URL must begin with `https://` or `http://`.
   url: string;
 }
 

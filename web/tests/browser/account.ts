@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 // @ts-expect-error It has no types.
 import { Provider } from "oidc-provider";
+import { keys } from "../../service/records.ts";
 import { findAccessibilityViolations, newPage, PHONE, signIn } from "../support/browser.ts";
 import { buckets, findFreePort } from "../support/harness.ts";
 import { browser, harness, openApp } from "./setup.ts";
@@ -23,6 +24,15 @@ test("the menu creates a token that works, and revokes it", async () => {
   await page.getByRole("button", { name: "Delete the token backup script" }).click();
   await page.getByText("backup script").waitFor({ state: "detached" });
   assert.equal(await status(), 401);
+});
+
+test("a damaged catalog of recipes is named on the page", async (context) => {
+  const intact = await harness.store.read(buckets.cluster, keys.RECIPE_CATALOG);
+  context.after(() => harness.put(buckets.cluster, keys.RECIPE_CATALOG, intact!));
+  await harness.put(buckets.cluster, keys.RECIPE_CATALOG, "{");
+
+  const page = await openApp();
+  await page.getByText(`${keys.RECIPE_CATALOG} is damaged`).waitFor();
 });
 
 test("the menu discards unfinished uploads, changes the password and signs out", async () => {

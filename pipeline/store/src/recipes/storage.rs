@@ -181,7 +181,9 @@ impl ClusterStore {
                 format!("the bucket {} has no recipes", self.bucket),
                 "`vpctl cloud up` or `vpctl dev up` stores the shipped ones",
             )),
-            Err(damage) => Err(Error::refused(damage.to_string(), CATALOG_REPAIR)),
+            Err(damage) => {
+                Err(RecipeError::DamagedCatalog(format!("{damage}; {CATALOG_REPAIR}")).into())
+            }
         }
     }
 }

@@ -36,7 +36,7 @@ pub struct WebSettings {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct WebhookSettings {
-    /// The URL begins with `https://` or `http://`.
+    /// The URL must begin with `https://` or `http://`.
     #[schemars(url, pattern("^https?://"))]
     pub url: String,
     /// It has at least 24 bytes. Create one with `echo whsec_$(openssl rand -base64 32)`.
@@ -51,7 +51,7 @@ pub struct WebhookSettings {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct OidcSettings {
-    /// The URL begins with `https://` or `http://`.
+    /// The URL must begin with `https://` or `http://`.
     #[schemars(url, pattern("^https?://"))]
     pub issuer: String,
     #[schemars(length(min = 1))]

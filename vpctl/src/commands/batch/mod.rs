@@ -8,7 +8,7 @@ use serde_json::json;
 use vp_aws::s3::StoreError;
 use vp_store::Store;
 use vp_store::batches::{
-    self, BatchState, Draft, Estimate, Filter, Sample, Status, advise_on_damage,
+    self, BatchState, Cause, Draft, Estimate, Filter, Sample, Status, advise_on_damage,
 };
 
 use crate::arguments::{BatchCommand, BatchStartArguments, DEFAULT_FAILURES, Format};
@@ -55,6 +55,12 @@ async fn start(store: &Store, screen: &Screen, arguments: BatchStartArguments) -
     spinner.finish_and_clear();
     if let Some(warning) = estimate::warn_about_archived(&draft.selection.archived) {
         screen.note(&warning);
+    }
+
+    let selection = &draft.selection;
+    let has_skipped = selection.omitted.iter().any(|object| object.cause == Cause::Delivered);
+    if !filter.includes.is_empty() && selection.items.is_empty() && !has_skipped {
+        screen.note("warning: --include selects no file; note that case matters in its patterns");
     }
 
     let must_ask = !arguments.yes && !draft.selection.items.is_empty();

@@ -50,7 +50,7 @@ pub async fn deploy(
     up::apply(cloud, release, plan, timeout).await?;
     match deployment.cluster_store().read_catalog().await {
         // The sample would wait until the operator has repaired the catalog.
-        Err(error @ vp_store::Error::Refused { .. }) => {
+        Err(error @ (vp_store::Error::Refused { .. } | vp_store::Error::Recipe(_))) => {
             screen.note(&format!("warning: no video can be transcoded, because {error}"));
         }
         _ => transcode_sample(&deployment.records(), &release.sample(), steps).await?,

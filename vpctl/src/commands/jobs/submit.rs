@@ -152,11 +152,11 @@ fn report_results(
     Ok(exit_code)
 }
 
-/// Returns the current version of a recipe, and refuses one that the cluster does not have.
+/// Returns the current version of a recipe, and refuses one that the cluster cannot use.
 async fn pin_recipe(store: &Store, name: &str) -> Result<Option<String>, Failure> {
     match recipes::find_version(store, name).await {
         Ok(version) => Ok(Some(version)),
-        Err(wrong_name @ Failure::Usage(_)) => Err(wrong_name),
+        Err(unusable @ (Failure::Usage(_) | Failure::Refused(_))) => Err(unusable),
         // Uploaders may have no access to the cluster bucket, so `ingest` then finds the version.
         Err(_) => Ok(None),
     }
