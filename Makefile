@@ -38,7 +38,7 @@ WORKSPACE = --workspace --locked $(FEATURES)
 # A release lacks vpctl's default feature `dev`, and with it the emulator.
 RELEASE_FEATURES := --no-default-features --features vpctl/iam
 BINARIES := vpctl vp-agent vp-coordinator vp-localcloud vp-ingest vp-publish vp-worker vp-live \
-	vp-transcode
+	vp-receiver vp-transcode
 
 # Set once dev/setup/toolchains has reached conda-forge. So it is reliable only in a make that
 # starts after the set-up.
@@ -53,7 +53,7 @@ define set-up
 	'Installing toolchains' 'dev/setup/toolchains $(1)' \
 	$(call step,Downloading Rust crates,crates) $(2)
 @[ -e build/conda-forge ] || [ "$(1)" = transcode ] || \
-	echo "Left out, because conda-forge cannot be reached: live streams," \
+	echo "Left out, because conda-forge cannot be reached:" \
 	"lychee, mdBook, shellcheck, actionlint and cargo-deny."
 endef
 # $(call step,TITLE,TARGETS): a step that makes targets, in parallel if the memory allows it.

@@ -8,8 +8,7 @@ JAVA_SERVICES := spark zookeeper kafka
 JAVA_JARS := $(JAVA_SERVICES:%=$C/java/%.jar)
 
 .PHONY: components
-components: $(JAVA_JARS:.jar=.jsa) $(addprefix $C/,moto web redis samples bin/versitygw) \
-	$(if $(CONDA),$C/mediamtx)
+components: $(JAVA_JARS:.jar=.jsa) $(addprefix $C/,moto web redis samples bin/versitygw)
 
 begin = echo "set-up: $@"; rm -rf $@.new; mkdir -p $(@D)
 # The old result stays until the next one replaces it, because a running region may use it.
@@ -27,9 +26,6 @@ pip = uv pip install --quiet --require-hashes --requirements $<
 venv = uv venv --quiet --relocatable --python python3 $@.new; $(pip) --python $@.new
 # $(call python,DIRECTORY): makes Spark's packages importable in the environment DIRECTORY.
 python = echo ../../../packages >"$$(echo $(1)/lib/python3*/site-packages)/spark.pth"
-
-$C/mediamtx: $(PINS)/conda/mediamtx.txt
-	$(begin); $(conda); $(finish)
 
 $C/zookeeper $C/kafka: $C/%: $(PINS)/%/pom.xml $(PINS)/%/jars.sha256
 	$(begin); $(call jars,$*,$@.new/lib); $(finish)

@@ -37,12 +37,12 @@ $C/kubernetes: $(PINS)/conda/kubernetes.txt
 	$(begin); $(conda); $(finish)
 
 # Hard links, not copies: the files are large, and nothing changes them.
-build/image: build/debian $(JAVA_JARS) $(JAVA_JARS:.jar=.classes) $C/kubernetes $C/mediamtx \
+build/image: build/debian $(JAVA_JARS) $(JAVA_JARS:.jar=.classes) $C/kubernetes \
 		$C/bin/flanneld ami/image.mk
 	$(begin)
 	cp --archive --link build/debian $@.new
 	mkdir -p $@.new$(VP)/components/{java,spark}
-	cp --archive --link $C/{zookeeper,kafka,mediamtx} $@.new$(VP)/components/
+	cp --archive --link $C/{zookeeper,kafka} $@.new$(VP)/components/
 	cp --archive --link $C/spark/{packages,home,jars} $@.new$(VP)/components/spark/
 	cp --archive --link $C/java/*.{jar,classes} $@.new$(VP)/components/java/
 	for stem in $(JAVA_SERVICES:%=$(VP)/components/java/%); do \
@@ -57,7 +57,7 @@ build/image: build/debian $(JAVA_JARS) $(JAVA_JARS:.jar=.classes) $C/kubernetes 
 		$C/bin/flanneld $@.new/usr/local/bin/
 	: "Debian's containerd brings an older runc. This directory is earlier in PATH."
 	ln $C/kubernetes/bin/runc $@.new/usr/local/sbin/
-	cat build/debian-versions $(PINS)/conda/{kubernetes,mediamtx}.txt $(PINS)/go/*.pin \
+	cat build/debian-versions $(PINS)/conda/kubernetes.txt $(PINS)/go/*.pin \
 		>$@.new$(VP)/versions
 	: "Each machine writes its own at its first boot."
 	cd $@.new/etc && rm -f hostname machine-id resolv.conf && touch machine-id resolv.conf

@@ -13,7 +13,7 @@ macro_rules! include_roles {
 /// The name and the `role.yaml` of each role that `config.yaml` can switch on.
 const ROLES: &[(&str, &str)] = include_roles! {
     "containerd" "driver" "etcd" "flannel" "kafka" "kube-addons" "kube-apiserver"
-    "kube-controller-manager" "kube-proxy" "kube-scheduler" "kubelet" "live" "mediamtx" "redis"
+    "kube-controller-manager" "kube-proxy" "kube-scheduler" "kubelet" "live" "redis"
     "spark-master" "spark-worker" "web" "zookeeper"
 };
 

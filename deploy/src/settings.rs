@@ -48,7 +48,7 @@ const KUBERNETES_ROLES: &str = "  etcd: {min: 3, pref: 3, max: 3}
   kube-proxy: {}
 ";
 
-const LIVE_ROLES: &str = "  live: {pref: 1, max: 1}\n  mediamtx: {}\n";
+const LIVE_ROLES: &str = "  live: {pref: 1, max: 1}\n";
 
 /// Returns the YAML of a spec with the roles that a cluster has unless its operator names others.
 pub fn default_roles(with_kubernetes: bool, with_live: bool) -> String {
@@ -198,12 +198,11 @@ impl StackSettings {
     }
 
     /// Returns the spec as `vpctl apply` takes it. A role cannot leave the spec while it has slots,
-    /// so a cluster that runs MediaMTX keeps it when live streams are turned off.
-    pub fn spec_yaml(&self, runs_mediamtx: bool) -> Result<String, DeployError> {
+    /// so live ingest is only scaled to zero when live streams are turned off.
+    pub fn spec_yaml(&self, runs_live: bool) -> Result<String, DeployError> {
         let mut spec = self.spec.clone();
-        if runs_mediamtx && !self.has_live() {
+        if runs_live && !self.has_live() {
             spec.roles.entry("live".to_owned()).or_default().pref = Some(0);
-            spec.roles.entry("mediamtx".to_owned()).or_default();
         }
         serde_saphyr::to_string(&spec).map_err(|error| DeployError::unusable("spec", &error))
     }
@@ -354,15 +353,14 @@ mod tests {
     }
 
     #[test]
-    fn turning_live_streams_off_scales_ingest_to_zero_and_keeps_mediamtx() {
-        for (wants_live, runs_mediamtx, live_slots) in
+    fn turning_live_streams_off_scales_ingest_to_zero() {
+        for (wants_live, runs_live, live_slots) in
             [(false, false, None), (false, true, Some(0)), (true, true, Some(1))]
         {
             let spec = vp_common::parse_yaml(&default_roles(true, wants_live)).unwrap();
-            let yaml = StackSettings { spec, ..build_settings() }.spec_yaml(runs_mediamtx).unwrap();
+            let yaml = StackSettings { spec, ..build_settings() }.spec_yaml(runs_live).unwrap();
             let roles = vp_common::parse_yaml::<SpecFile>(&yaml).unwrap().roles;
             assert_eq!(roles.get("live").and_then(|count| count.pref), live_slots);
-            assert_eq!(roles.contains_key("mediamtx"), runs_mediamtx);
         }
     }
 

@@ -17,12 +17,11 @@ NEEDS = {
     ),
     "with_namespaces_": "dev/setup/host namespaces",
     "with_landlock_": "dev/setup/host landlock",
-    "with_mediamtx_": "test -e build/conda-forge",
+    "with_conda_": "test -e build/conda-forge",
 }
 MACHINES = "with_machines_"
 LANDLOCK = "with_landlock_"
-# Whatever else comes from conda-forge is there exactly if MediaMTX is.
-CONDA = "with_mediamtx_"
+CONDA = "with_conda_"
 
 
 def nextest(profile: str, options: str = "--run-ignored all") -> Tests:
@@ -116,7 +115,7 @@ LONG = alone(
     Suite("system", scenarios("system")),
     Suite("machines", scenarios("machines"), needs=MACHINES),
     Suite("cloud", scenarios("cloud", "--skip the_container_ --skip upgrade::"), needs=LANDLOCK),
-    Suite("upgrade", after("tests/upgrade/build", scenarios("cloud", "upgrade::")), needs=CONDA),
+    Suite("upgrade", after("tests/upgrade/build", scenarios("cloud", "upgrade::"))),
     Suite("strict", scenarios("strict"), needs=MACHINES),
     Suite("disk", after(BUILD_RELEASE, pytest("tests/disk")), needs=MACHINES),
     Suite("container", after(BUILD_RELEASE, scenarios("cloud", "the_container_")), needs=MACHINES),

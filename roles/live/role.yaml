@@ -1,20 +1,18 @@
-# It needs the role `mediamtx` (docs/internals/live.md). An old copy does no harm, because each
-# segment of a broadcast is written under a condition.
+# An old copy does no harm, because each segment of a broadcast is written under a condition
+# (docs/internals/live.md).
 summary: "live ingest: takes RTMP and SRT, and sends the bytes to Kafka"
 fencing: disposable
 spread: none
-resources: {memory_mib: 150}
-# The port of SRT is for UDP. vp-live relays from the public ports to those of MediaMTX.
-ports: {rtmp: 1935, srt: 8890, admission: 8891}
+resources: {memory_mib: 200}
+# The port of SRT is for UDP. systemd/usr/lib/vp/firewall repeats it.
+ports: {rtmp: 1935, srt: 8890, health: 8891}
 passwords: [kafka_producer]
 environment:
   VP_KAFKA_PASSWORD: "{{ params.kafka_producer_password }}"
-  VP_LIVE_LISTEN: "{{ node.address }}:{{ ports.admission }}"
+  VP_HEALTH_LISTEN: "{{ node.address }}:{{ ports.health }}"
   VP_RTMP_LISTEN: "{{ node.address }}:{{ ports.rtmp }}"
   VP_SRT_LISTEN: "{{ node.address }}:{{ ports.srt }}"
-  VP_MEDIAMTX_RTMP: "{{ node.address }}:8893"
-  VP_MEDIAMTX_SRT: "{{ node.address }}:8894"
-  VP_MEDIAMTX_API: "{{ node.address }}:8892"
+  VP_RECEIVER: "{{ image }}/bin/vp-receiver"
   VP_RECORDINGS: "{{ data_dir }}/recordings"
   VP_UPLOADS_BUCKET: "{{ buckets.uploads }}"
   VP_RESULTS_BUCKET: "{{ buckets.results }}"
@@ -28,8 +26,8 @@ stop: {signal: TERM, timeout_ms: 30000}
 # What it cannot receive in time is lost.
 nice: 0
 start_timeout_ms: 30000
-# Readiness depends on the node's MediaMTX, but not on S3 or Kafka.
-probe: {every_ms: 2000, timeout_ms: 2000, http: {port: 8891, path: /readyz, expect: "^ok"}}
+# Readiness does not depend on S3 or Kafka.
+probe: {every_ms: 2000, timeout_ms: 2000, http: {port: 8891, path: /healthz, expect: "^ok"}}
 liveness:
   startup_deadline_ms: 60000
   deadline_ms: 30000

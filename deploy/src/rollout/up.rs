@@ -127,7 +127,7 @@ async fn roll_out(
     resize_groups(cloud, &cluster, &interim, &target).await?;
     if interim.spec != target.spec {
         let services = cluster.status().await?.services;
-        let yaml = target.spec_yaml(services.iter().any(|service| service.role == "mediamtx"))?;
+        let yaml = target.spec_yaml(services.iter().any(|service| service.role == "live"))?;
         let request = ApplyRequest { yaml, request_id: new_request_id() };
         cluster.call_leader("apply", Client::apply, request).await?;
     }

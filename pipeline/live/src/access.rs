@@ -3,13 +3,11 @@
 //! Connections are checked one at a time, so each request to S3 delays all other new
 //! publishers. Therefore wrong keys are refused from a cache, and requests have budgets.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use vp_aws::s3::StoreError;
-use vp_live::srt::Keys;
 use vp_store::web::streams::{Stream, StreamPath};
 
 use crate::notice::Notice;
@@ -17,33 +15,8 @@ use crate::quota::Quota;
 use crate::streams::Streams;
 
 const WRONG_KEY_NOTICE_INTERVAL: Duration = Duration::from_secs(60);
-/// This is half of the time for which MediaMTX waits for our response by default.
+/// Encoders wait about twice as long for the response to `publish`.
 const QUOTA_TIMEOUT: Duration = Duration::from_secs(5);
-/// How many SRT handshakes of each stream are remembered.
-const MAX_USED_SALTS: usize = 1000;
-
-/// What a publisher presents. This module calls either of them a key.
-#[derive(Clone, Copy)]
-pub enum Credential<'a> {
-    KeySha256(&'a str),
-    /// SRT does not send its passphrase, but a key that is wrapped with it.
-    SrtKeyMaterial(&'a [u8]),
-}
-
-impl Credential<'_> {
-    async fn matches(self, record: &Stream) -> bool {
-        match self {
-            Self::KeySha256(key_sha256) => key_sha256 == record.key_sha256,
-            Self::SrtKeyMaterial(key_material) => {
-                // On the relay's thread, a flood of attempts would delay the running broadcasts.
-                let key_material = key_material.to_vec();
-                let passphrase = record.srt_passphrase.clone();
-                let keys = spawn_blocking(move || Keys::unlock(&key_material, &passphrase)).await;
-                matches!(keys, Ok(Some(_)))
-            }
-        }
-    }
-}
 
 /// A rate limit for lookups on S3. Each lookup adds debt, which the passing time repays. That
 /// allows a burst of about ten, then one a second, and slow ones for a fifth of the time.
@@ -78,22 +51,6 @@ struct CachedStream {
     /// Limits the connections that have the key.
     budget: Budget,
     wrong_key_notified_at: Option<Instant>,
-    /// The newest comes first.
-    used_salts: VecDeque<[u8; 8]>,
-}
-
-impl CachedStream {
-    /// Returns whether this is the first use of the key material. SRT does not bind it to its
-    /// connection, so an eavesdropper could otherwise present it again.
-    fn use_once(&mut self, key_material: &[u8]) -> bool {
-        let Some(salt) = Keys::read_wrapping_salt(key_material) else { return false };
-        if self.used_salts.contains(&salt) {
-            return false;
-        }
-        self.used_salts.push_front(salt);
-        self.used_salts.truncate(MAX_USED_SALTS);
-        true
-    }
 }
 
 pub struct Access {
@@ -111,45 +68,57 @@ impl Access {
         Self { streams, quota, cache: BTreeMap::new(), unauthenticated: Budget::default() }
     }
 
-    /// Returns the stream's record if the key is valid, and its owner within the limits. If not, a
-    /// notice says why.
+    /// Returns whether the key is valid, and its owner within the limits. If not, a notice says
+    /// why.
     ///
     /// # Errors
     /// S3 is unavailable, or a damaged record leaves the limits unknown.
     pub async fn authorize(
         &mut self,
         stream: &StreamPath,
-        credential: Credential<'_>,
+        key_sha256: &str,
         now: Instant,
-    ) -> Result<Option<Stream>, StoreError> {
-        if !self.find_key(stream, credential, now).await? {
+    ) -> Result<bool, StoreError> {
+        if !self.find_key(stream, key_sha256, now).await? {
             self.notify_wrong_key(stream, now).await;
-            return Ok(None);
-        }
-        if let Credential::SrtKeyMaterial(key_material) = credential
-            && !self.entry(stream).use_once(key_material)
-        {
-            return Ok(None);
+            return Ok(false);
         }
         if self.entry(stream).budget.is_spent(now) {
-            return Ok(None);
+            return Ok(false);
         }
 
         let started = Instant::now();
-        let verdict = Box::pin(self.check_records(stream, credential, now)).await;
-        let cached = self.entry(stream);
-        cached.budget.charge(now, started.elapsed());
-        Ok(if verdict? { cached.record.clone() } else { None })
+        let verdict = Box::pin(self.check_records(stream, key_sha256, now)).await;
+        self.entry(stream).budget.charge(now, started.elapsed());
+        verdict
+    }
+
+    /// Returns a stream's record for a publisher that has proved nothing yet. It is outdated if
+    /// the budget of such publishers is spent.
+    ///
+    /// # Errors
+    /// S3 is unavailable.
+    pub async fn look_up(
+        &mut self,
+        stream: &StreamPath,
+        now: Instant,
+    ) -> Result<Option<Stream>, StoreError> {
+        if !self.unauthenticated.is_spent(now) {
+            let started = Instant::now();
+            self.refresh_cache().await?;
+            self.unauthenticated.charge(now, started.elapsed());
+        }
+        Ok(self.read_cached(stream).await?.cloned())
     }
 
     /// Looks in the cache. The key may be new, so a miss updates the cache if the budget allows.
     async fn find_key(
         &mut self,
         stream: &StreamPath,
-        credential: Credential<'_>,
+        key_sha256: &str,
         now: Instant,
     ) -> Result<bool, StoreError> {
-        if self.has_key(stream, credential).await? {
+        if self.has_key(stream, key_sha256).await? {
             return Ok(true);
         }
         if self.unauthenticated.is_spent(now) {
@@ -158,26 +127,26 @@ impl Access {
 
         let started = Instant::now();
         self.refresh_cache().await?;
-        let is_found = self.has_key(stream, credential).await?;
+        let is_found = self.has_key(stream, key_sha256).await?;
         if !is_found {
             self.unauthenticated.charge(now, started.elapsed());
         }
         Ok(is_found)
     }
 
-    /// Compares with the cached key. It reads each version of a listed stream only once.
-    async fn has_key(
-        &mut self,
-        stream: &StreamPath,
-        credential: Credential<'_>,
-    ) -> Result<bool, StoreError> {
-        let Some(cached) = self.cache.get_mut(stream) else { return Ok(false) };
+    async fn has_key(&mut self, stream: &StreamPath, key_sha256: &str) -> Result<bool, StoreError> {
+        let record = self.read_cached(stream).await?;
+        Ok(record.is_some_and(|record| record.key_sha256 == key_sha256))
+    }
+
+    /// Reads each version of a listed stream only once.
+    async fn read_cached(&mut self, stream: &StreamPath) -> Result<Option<&Stream>, StoreError> {
+        let Some(cached) = self.cache.get_mut(stream) else { return Ok(None) };
         if !cached.is_fresh {
             cached.record = self.streams.read(stream).await?;
             cached.is_fresh = true;
         }
-        let Some(record) = &cached.record else { return Ok(false) };
-        Ok(credential.matches(record).await)
+        Ok(cached.record.as_ref())
     }
 
     async fn refresh_cache(&mut self) -> Result<(), StoreError> {
@@ -197,11 +166,11 @@ impl Access {
     async fn check_records(
         &mut self,
         stream: &StreamPath,
-        credential: Credential<'_>,
+        key_sha256: &str,
         now: Instant,
     ) -> Result<bool, StoreError> {
         self.entry(stream).is_fresh = false;
-        if !self.has_key(stream, credential).await? {
+        if !self.has_key(stream, key_sha256).await? {
             self.notify_wrong_key(stream, now).await;
             return Ok(false);
         }
@@ -215,7 +184,8 @@ impl Access {
         Ok(false)
     }
 
-    async fn notify_wrong_key(&mut self, stream: &StreamPath, now: Instant) {
+    /// Tells the owner of a wrong key or passphrase, at most once a minute.
+    pub async fn notify_wrong_key(&mut self, stream: &StreamPath, now: Instant) {
         let Some(cached) = self.cache.get_mut(stream) else { return };
         let is_due =
             cached.wrong_key_notified_at.is_none_or(|at| now >= at + WRONG_KEY_NOTICE_INTERVAL);
@@ -331,9 +301,7 @@ pub mod tests {
         }
 
         async fn connect(&mut self, key_sha256: &str) -> bool {
-            let credential = Credential::KeySha256(key_sha256);
-            let record = Box::pin(self.access.authorize(&self.stream, credential, self.now)).await;
-            record.unwrap().is_some()
+            Box::pin(self.access.authorize(&self.stream, key_sha256, self.now)).await.unwrap()
         }
 
         /// Connects when all budgets are repaid.
@@ -399,24 +367,6 @@ pub mod tests {
         for settings in [json!({"limits": {"quota_gb": 1}}), json!("damaged")] {
             fixture.put(web_keys::SETTINGS, settings).await;
             assert_eq!(streams.read_limits().await.unwrap().quota_gb, 1);
-        }
-    }
-
-    #[tokio::test]
-    #[ignore = "needs the S3 server: run make test"]
-    async fn an_srt_handshake_cannot_be_replayed() {
-        let mut fixture = Fixture::start().await;
-        let conclusion = include_bytes!("../../../tests/fuzz/corpus/srt/conclusion");
-        let original = vp_live::srt::Handshake::parse(conclusion).unwrap().key_material().to_vec();
-        // The passphrase does not protect the first half of the salt.
-        let mut disguised = original.clone();
-        disguised[16] ^= 1;
-
-        for (material, is_admitted) in [(&original, true), (&original, false), (&disguised, false)]
-        {
-            let credential = Credential::SrtKeyMaterial(material);
-            let record = fixture.access.authorize(&fixture.stream, credential, fixture.now);
-            assert_eq!(Box::pin(record).await.unwrap().is_some(), is_admitted);
         }
     }
 

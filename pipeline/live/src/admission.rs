@@ -1,190 +1,131 @@
-//! Admits publishers. MediaMTX asks about RTMP through its authentication hook, and the relay asks
-//! about SRT. Whatever MediaMTX says, only a stream's key or passphrase admits a connection to it.
+//! Starts a receiver for each connection, and decides whether its publisher may send.
 
-use std::io::{self, Cursor};
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use anyhow::Context;
-use axum::extract::{DefaultBodyLimit, State};
-use axum::http::StatusCode;
-use axum::routing::{get, post};
-use axum::{Json, Router};
-use serde::Deserialize;
-use tokio::io::AsyncReadExt;
-use tokio::net::TcpListener;
-use tokio::sync::Mutex;
-use tokio::sync::mpsc::{self, UnboundedSender};
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::time::timeout;
 use uuid::Uuid;
+use vp_aws::s3::StoreError;
 use vp_jobs::hash;
-use vp_live::{rtmp, srt::Keys};
 use vp_media::live::Protocol;
-use vp_store::web::streams::{Stream, StreamPath};
+use vp_receiver::report::Report;
+use vp_sandbox::ReadOnly;
+use vp_store::web::streams::StreamPath;
 
-use crate::access::{Access, Credential};
-use crate::mediamtx::{MAX_BODY_BYTES, MediaMtx};
-use crate::relay::{Connection, Publisher, Relay, SrtRequest};
-use crate::services::Addresses;
+use crate::access::Access;
+use crate::connection::{Connection, Receiver};
 
-/// The handshake and the commands of RTMP fit into this many bytes.
-const COMMAND_BYTES: u64 = 16 << 10;
-/// How many connections that have ended before their admission can still wait for it.
-const MAX_ENDED_CONNECTIONS: usize = 8;
+/// A connection has this long for its handshake and for the check of its key.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A connection that may publish to a stream. The channel still refuses it if there is another.
 pub struct Admitted {
     pub stream: StreamPath,
     pub connection: Connection,
-    /// It is `None` if MediaMTX has closed the connection without asking.
-    pub publisher: Option<Publisher>,
     /// This stands for the passphrase too, because the two are replaced together.
     pub key_sha256: String,
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct AuthRequest {
-    action: String,
-    protocol: String,
-    path: String,
-    /// RTMP carries the key here.
-    query: String,
-    password: String,
-    id: Option<String>,
+/// What a publisher has proved to know.
+struct Claim {
+    stream: StreamPath,
+    key_sha256: String,
 }
 
-struct Admission {
-    access: Mutex<Access>,
-    mediamtx: MediaMtx,
-    relay: Relay,
+pub struct Admission {
+    receiver_binary: ReadOnly,
+    access: Arc<Mutex<Access>>,
     admissions: UnboundedSender<Admitted>,
-}
-
-/// Starts the relay, and sends the connections that may publish to `admissions`. Returns the HTTP
-/// server for MediaMTX's hook and the probes, which the caller must run.
-pub async fn start(
-    addresses: Addresses,
-    access: Access,
-    admissions: UnboundedSender<Admitted>,
-) -> anyhow::Result<impl Future<Output = io::Result<()>>> {
-    let listener = TcpListener::bind(addresses.admission).await.context("binding the HTTP port")?;
-    let (ended_sender, mut ended) = mpsc::channel(MAX_ENDED_CONNECTIONS);
-    let (srt_sender, mut srt_requests) = mpsc::channel(1);
-    let state = Arc::new(Admission {
-        access: Mutex::new(access),
-        mediamtx: MediaMtx::new(addresses.mediamtx_api)?,
-        relay: Relay::start(addresses, ended_sender, srt_sender).await?,
-        admissions,
-    });
-
-    let admission = state.clone();
-    tokio::spawn(async move {
-        loop {
-            tokio::select! {
-                Some(connection) = ended.recv() => admission.admit_ended(connection).await,
-                Some(request) = srt_requests.recv() => admission.admit_srt(request).await,
-                else => break,
-            };
-        }
-    });
-
-    let router = Router::new()
-        .route("/admit", post(authenticate))
-        .route("/healthz", get("ok\n"))
-        .route("/readyz", get(check_readiness))
-        .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
-        .with_state(state);
-    Ok(axum::serve(listener, router).into_future())
-}
-
-async fn check_readiness(State(admission): State<Arc<Admission>>) -> (StatusCode, &'static str) {
-    if admission.mediamtx.is_serving().await {
-        (StatusCode::OK, "ok\n")
-    } else {
-        (StatusCode::SERVICE_UNAVAILABLE, "MediaMTX does not answer; is `mediamtx` in the spec?\n")
-    }
-}
-
-/// Allows publishers with a valid key and our own API calls. Nobody may play from MediaMTX.
-async fn authenticate(
-    State(admission): State<Arc<Admission>>,
-    Json(request): Json<AuthRequest>,
-) -> StatusCode {
-    let is_allowed = match request.action.as_str() {
-        "api" => request.password == admission.mediamtx.password,
-        // The relay passes SRT on only after its admission, and with a path that no stream has.
-        "publish" if request.protocol == "srt" => Uuid::try_parse(&request.path).is_ok(),
-        "publish" => admission.admit_rtmp(request).await.is_some(),
-        _ => false,
-    };
-    if is_allowed { StatusCode::OK } else { StatusCode::UNAUTHORIZED }
 }
 
 impl Admission {
-    /// Returns `None` if the publisher is refused.
-    async fn admit_rtmp(&self, request: AuthRequest) -> Option<()> {
-        let stream = StreamPath::parse(&request.path)?;
-        let key_sha256 = self.check_key(&stream, &request.query).await?;
+    /// The connections that may publish go to `admissions`.
+    pub fn new(
+        receiver_binary: ReadOnly,
+        access: Access,
+        admissions: UnboundedSender<Admitted>,
+    ) -> Self {
+        Self { receiver_binary, access: Arc::new(Mutex::new(access)), admissions }
+    }
 
-        let source = match self.mediamtx.find_source(request.id?.parse().ok()?).await {
-            Ok(source) => source?,
-            Err(error) => {
-                tracing::warn!(%error, "publisher not found");
-                return None;
-            }
+    /// Returns when the connection is admitted or refused. Dropping the future refuses it.
+    pub async fn receive(&self, protocol: Protocol, connection: OwnedFd, address: SocketAddr) {
+        let mut receiver =
+            match Receiver::start(&self.receiver_binary, protocol, connection, address) {
+                Ok(receiver) => receiver,
+                Err(error) => return tracing::warn!(%error, "receiver not started"),
+            };
+
+        let verdict = timeout(ADMISSION_TIMEOUT, self.admit(protocol, &mut receiver)).await;
+        let Ok(Some(Claim { stream, key_sha256 })) = verdict else {
+            return receiver.hang_up().await;
+        };
+        let connection = receiver.into_connection();
+        // This fails only while the process stops.
+        let _ = self.admissions.send(Admitted { stream, connection, key_sha256 });
+    }
+
+    /// Returns `None` if the publisher is refused.
+    async fn admit(&self, protocol: Protocol, receiver: &mut Receiver) -> Option<Claim> {
+        let Report::Target(target) = receiver.read_report().await? else { return None };
+        let claim = match protocol {
+            Protocol::Rtmp => read_key(&target)?,
+            Protocol::Srt => self.check_passphrase(StreamPath::parse(&target)?, receiver).await?,
         };
 
-        self.admit(stream, self.relay.claim(Protocol::Rtmp, source).await?, key_sha256)
-    }
-
-    async fn admit_srt(&self, request: SrtRequest) -> Option<()> {
-        let stream = StreamPath::parse(&request.conclusion.stream_id()?)?;
-        let key_material = request.conclusion.key_material();
-        let record = self.check(&stream, Credential::SrtKeyMaterial(key_material)).await?;
-        let keys = Keys::unlock(key_material, &record.srt_passphrase)?;
-
-        let connection = self.relay.claim(Protocol::Srt, request.source).await?;
-        request.accept.send(keys).ok()?;
-        self.admit(stream, connection, record.key_sha256)
-    }
-
-    fn admit(&self, stream: StreamPath, connection: Connection, key_sha256: String) -> Option<()> {
-        let publisher = Some(connection.status.publisher.clone());
-        self.admissions.send(Admitted { stream, connection, publisher, key_sha256 }).ok()
-    }
-
-    /// MediaMTX never asks about a stream that is shorter than 2 s, or has a codec that it does not
-    /// know. The first must still be recorded, and the owner must learn of the second.
-    async fn admit_ended(&self, mut connection: Connection) -> Option<()> {
-        let mut head = Vec::new();
-        (&mut connection.copy).take(COMMAND_BYTES).read_to_end(&mut head).await.ok()?;
-        let target = rtmp::find_target(&head)?;
-        let (path, query) = target.split_once('?')?;
-        let stream = StreamPath::parse(path)?;
-        let key_sha256 = self.check_key(&stream, query).await?;
-
-        connection.copy = Box::new(Cursor::new(head).chain(connection.copy));
-        self.admissions.send(Admitted { stream, connection, publisher: None, key_sha256 }).ok()
-    }
-
-    /// Returns the hash of the key if it allows publishing.
-    async fn check_key(&self, stream: &StreamPath, query: &str) -> Option<String> {
-        let (_, key) = form_urlencoded::parse(query.as_bytes())
-            .find(|(name, _)| name == "key")
-            .unwrap_or_default();
-        let key_sha256 = hash::digest(key.as_bytes());
-        self.check(stream, Credential::KeySha256(&key_sha256)).await?;
-        Some(key_sha256)
-    }
-
-    async fn check(&self, stream: &StreamPath, credential: Credential<'_>) -> Option<Stream> {
-        let mut access = self.access.lock().await;
-        match Box::pin(access.authorize(stream, credential, Instant::now())).await {
-            Ok(record) => record,
-            Err(error) => {
-                tracing::warn!(%error, "publisher not checked");
-                None
-            }
+        let mut access = self.lock_access().await;
+        let authorization = async move {
+            let is_allowed = access.authorize(&claim.stream, &claim.key_sha256, Instant::now());
+            Ok(Box::pin(is_allowed).await?.then_some(claim))
+        };
+        let claim = finish_check(authorization).await?;
+        if protocol == Protocol::Rtmp {
+            receiver.answer("").await?;
         }
+        Some(claim)
     }
+
+    /// SRT does not send its passphrase, so only the receiver can check it.
+    async fn check_passphrase(&self, stream: StreamPath, receiver: &mut Receiver) -> Option<Claim> {
+        let mut access = self.lock_access().await;
+        let path = stream.clone();
+        let lookup = async move { Box::pin(access.look_up(&path, Instant::now())).await };
+
+        // A stranger should not learn whether the stream exists.
+        let (passphrase, key_sha256) = match finish_check(lookup).await {
+            Some(record) => (record.srt_passphrase, record.key_sha256),
+            None => (Uuid::new_v4().to_string(), String::new()),
+        };
+        receiver.answer(&passphrase).await?;
+
+        if receiver.read_report().await != Some(Report::Authenticated) {
+            self.lock_access().await.notify_wrong_key(&stream, Instant::now()).await;
+            return None;
+        }
+        Some(Claim { stream, key_sha256 })
+    }
+
+    async fn lock_access(&self) -> OwnedMutexGuard<Access> {
+        self.access.clone().lock_owned().await
+    }
+}
+
+/// Finishes a check even if its connection is displaced, so that it counts against its budget.
+async fn finish_check<T: Send + 'static>(
+    check: impl Future<Output = Result<Option<T>, StoreError>> + Send + 'static,
+) -> Option<T> {
+    let result = tokio::spawn(check).await.ok()?;
+    result.inspect_err(|error| tracing::warn!(%error, "publisher not checked")).ok()?
+}
+
+/// Reads a target of the form `OWNER/ID?key=KEY`.
+fn read_key(target: &str) -> Option<Claim> {
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let mut parameters = form_urlencoded::parse(query.as_bytes());
+    let (_, key) = parameters.find(|(name, _)| name == "key").unwrap_or_default();
+    Some(Claim { stream: StreamPath::parse(path)?, key_sha256: hash::digest(key.as_bytes()) })
 }

@@ -8,11 +8,12 @@ use futures::{StreamExt, TryStreamExt, stream};
 use vp_common::clock::{moment, unix_ms};
 use vp_jobs::records::Submitted;
 use vp_jobs::tasks::Segment;
-use vp_jobs::{Plan, input, keys};
+use vp_jobs::{Plan, Recipe, input, keys};
 use vp_kafka::Block;
-use vp_media::live::{ChunkBatch, Timeline};
+use vp_media::BadVideo;
+use vp_media::live::{self, ChunkBatch, Timeline};
 use vp_media::model::losses::Losses;
-use vp_store::web::streams::StreamPath;
+use vp_store::web::streams::{StreamOptions, StreamPath};
 use vp_transcode::Failure;
 use vp_transcode::planning::BLOCK_BYTES;
 
@@ -42,22 +43,30 @@ impl Broadcast {
     pub async fn begin(
         services: &Rc<Services>,
         stream: &StreamPath,
-        stream_name: &str,
+        options: &StreamOptions,
         started_unix_ms: u64,
         first_recording: &[u8],
     ) -> Result<Self, Failure> {
         // The title serves as a file name.
-        let name = stream_name.replace('/', " ");
+        let name = options.name.replace('/', " ");
         let start_time = moment(started_unix_ms);
         let start_minute = &start_time[.."YYYY-MM-DD hh:mm".len()];
-        let submitted = Submitted::from_broadcast(input::Broadcast {
+        let mut submitted = Submitted::from_broadcast(input::Broadcast {
             owner: stream.owner.clone(),
             stream: stream.id.clone(),
             title: format!("{name}, {start_minute} UTC"),
             started_unix_ms,
         });
 
-        let plan = services.transcoder.begin_broadcast(submitted, first_recording).await?;
+        let mut recipe = live::recipe();
+        if let Some(name) = &options.recipe {
+            let (version, own_recipe) = load_recipe(services, name).await?;
+            submitted.recipe.clone_from(name);
+            submitted.recipe_version = Some(version);
+            recipe = own_recipe;
+        }
+
+        let plan = services.transcoder.begin_broadcast(submitted, recipe, first_recording).await?;
         Self::open(services, stream, plan).await
     }
 
@@ -191,4 +200,19 @@ impl Broadcast {
         }
         Ok(())
     }
+}
+
+/// Returns the current version of a recipe. Without its recipe a stream does not run at all,
+/// because it might show what a transform should hide.
+async fn load_recipe(services: &Services, name: &str) -> Result<(String, Recipe), Failure> {
+    let recipes = &services.streams.web;
+    let load = async {
+        let version = recipes.find_current(name).await?.version;
+        let recipe = recipes.load(name, Some(&version)).await?;
+        Ok((version, recipe))
+    };
+    load.await.map_err(|error| match error {
+        vp_store::Error::S3(error) => Failure::Interrupted(error.to_string()),
+        error => BadVideo(format!("Its recipe cannot be used: {error}.")).into(),
+    })
 }

@@ -1,22 +1,25 @@
-//! Live ingest (`docs/internals/live.md`). MediaMTX is another role on the same node.
+//! Live ingest (`docs/internals/live.md`).
 //!
 //! ```text
-//! relay ─> MediaMTX ─ asks ─> admission ─> a channel for each stream ─> broadcast ─> Kafka, S3
-//!   └─ a copy ─> recorder ─ recordings ────┘
+//! listeners ─> a receiver process ─ asks ─> admission ─> a channel ─> broadcast ─> Kafka, S3
+//!                └─ media ─> recorder ─ recordings ─────────┘
 //! ```
 #![forbid(unsafe_code)]
 
 mod access;
 mod admission;
 mod broadcast;
+#[cfg(test)]
+mod camera;
 mod channel;
-mod mediamtx;
+mod connection;
+mod listeners;
+mod lobby;
 mod notice;
 #[cfg(test)]
 mod publisher_tests;
 mod quota;
 mod recorder;
-mod relay;
 mod services;
 mod streams;
 
@@ -25,21 +28,24 @@ use std::convert::Infallible;
 use std::rc::Rc;
 
 use anyhow::{Context, ensure};
+use axum::{Router, routing::get};
+use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::task::{LocalSet, spawn_local};
+use vp_sandbox::ReadOnly;
 use vp_store::web::streams::StreamPath;
 
 use access::Access;
-use admission::Admitted;
+use admission::{Admission, Admitted};
 use broadcast::Broadcast;
 use channel::Channel;
 use services::{Addresses, RETRY_DELAY, Services, require_variable};
 
 const USAGE: &str = "usage: vp-live; roles/live/role.yaml has its variables";
 
-// The channels run on the main thread and the relay on the worker thread, so that no channel
-// delays its packets.
+// The channels run on the main thread and the connections on the worker thread, so that no channel
+// delays their media.
 #[tokio::main(worker_threads = 1)]
 async fn main() -> anyhow::Result<()> {
     ensure!(std::env::args().len() == 1, USAGE);
@@ -55,7 +61,12 @@ async fn main() -> anyhow::Result<()> {
     let addresses = Addresses::read(require_variable)?;
     let access = Access::new(services.quota.clone());
     let (admission_sender, admissions) = mpsc::unbounded_channel();
-    let server = admission::start(addresses, access, admission_sender).await?;
+    let receiver_path = require_variable("VP_RECEIVER")?;
+    let receiver_binary = ReadOnly::open(receiver_path.as_ref()).context(receiver_path)?;
+    listeners::start(addresses, Admission::new(receiver_binary, access, admission_sender)).await?;
+
+    let health = TcpListener::bind(addresses.health).await.context("binding the HTTP port")?;
+    let server = axum::serve(health, Router::new().route("/healthz", get("ok\n"))).into_future();
     tokio::spawn(services.kafka.clone().warm_up());
 
     let mut terminate = signal(SignalKind::terminate())?;

@@ -1,40 +1,49 @@
-//! ffmpeg publishes through the relay to MediaMTX, with the settings of the shipped roles.
+//! ffmpeg publishes to the real receivers, at the addresses of the shipped role.
 
 use std::fs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use serde_json::json;
-use tokio::io::AsyncReadExt;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::process::{Child, Command};
 use tokio::sync::mpsc::{self, UnboundedReceiver};
+use tokio::task::LocalSet;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::{ServerConfig, pki_types::PrivateKeyDer};
 use vp_common::role::Role;
-use vp_jobs::hash;
-use vp_live::rtmp;
+use vp_jobs::records::Submitted;
+use vp_jobs::{hash, input};
+use vp_media::live::{self, Recording, Timeline};
+use vp_media::model::losses::Losses;
+use vp_receiver::report::Report;
+use vp_sandbox::ReadOnly;
+use vp_store::transcoder::create_transcoder;
 use vp_store::web::keys;
-use vp_testkit::program::Program;
+use vp_testkit::processes::{self, Signal};
+use vp_testkit::wait_until;
 
 use crate::access::Access;
 use crate::access::tests::{BUCKET, Fixture, ID, PASSPHRASE};
-use crate::admission::{self, Admitted};
-use crate::relay::Closed;
+use crate::admission::{Admission, Admitted};
+use crate::camera;
+use crate::connection::{Closed, Connection};
+use crate::listeners;
+use crate::recorder::Recorder;
 use crate::services::Addresses;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 const KEY: &str = "the-key-for-rtmp";
-/// This is longer than the 2 s that MediaMTX reads before it asks about a key.
 const CLIP: [&str; 2] = ["-t", "3"];
 const CLIP_FRAMES: usize = 75;
 
 struct Ingest {
-    _mediamtx: Program,
     fixture: Fixture,
     addresses: Addresses,
     admissions: UnboundedReceiver<Admitted>,
@@ -45,32 +54,59 @@ impl Ingest {
         let fixture = Fixture::start().await;
         fixture.set_key(&hash::digest(KEY.as_bytes()), json!({"epoch": 0})).await;
 
-        let read = |path| fs::read_to_string(vp_testkit::repository().join(path)).unwrap();
-        let live: Role = vp_common::parse_yaml(&read("roles/live/role.yaml")).unwrap();
-        let mediamtx: Role = vp_common::parse_yaml(&read("roles/mediamtx/role.yaml")).unwrap();
-        let render = |role: &Role, template: &str| {
-            let variables = json!({"node": {"address": fixture.ip}, "ports": role.ports});
-            minijinja::Environment::new().render_str(template, variables).unwrap()
+        let yaml = fs::read_to_string(vp_testkit::repository().join("roles/live/role.yaml"));
+        let role: Role = vp_common::parse_yaml(&yaml.unwrap()).unwrap();
+        let variables = json!({"node": {"address": fixture.ip}, "ports": role.ports});
+        let render = |name: &str| {
+            Ok(minijinja::Environment::new().render_str(&role.environment[name], &variables)?)
         };
+        let addresses = Addresses::read(render).unwrap();
 
-        let directory = fixture.directory.path();
-        let config = directory.join("mediamtx.yml");
-        fs::write(&config, render(&mediamtx, &read("roles/mediamtx/mediamtx.yml.j2"))).unwrap();
-        let binary = vp_testkit::components().join("mediamtx/bin/mediamtx");
-        let mut command = std::process::Command::new(binary);
-        command.arg(config);
-        let mediamtx = Program::start(command, &directory.join("mediamtx.log")).unwrap();
-
-        let addresses = Addresses::read(|name| Ok(render(&live, &live.environment[name]))).unwrap();
+        let binary = ReadOnly::open(&vp_testkit::binaries().join("vp-receiver")).unwrap();
         let (sender, admissions) = mpsc::unbounded_channel();
-        let access = Access::new(fixture.quota());
-        tokio::spawn(admission::start(addresses, access, sender).await.unwrap());
+        let admission = Admission::new(binary, Access::new(fixture.quota()), sender);
+        listeners::start(addresses, admission).await.unwrap();
+        Self { fixture, addresses, admissions }
+    }
 
-        let client = reqwest::Client::builder().no_proxy().build().unwrap();
-        let readiness = format!("http://{}/readyz", addresses.admission);
-        let is_ready = async || client.get(&readiness).send().await.ok()?.error_for_status().ok();
-        vp_testkit::wait_until("MediaMTX serves", DEADLINE, is_ready).await;
-        Self { _mediamtx: mediamtx, fixture, addresses, admissions }
+    fn rtmp_url(&self) -> String {
+        format!("rtmp://{}/ada/{ID}?key={KEY}", self.addresses.rtmp)
+    }
+
+    /// Counts the frames that ffmpeg finds in what a receiver has passed on.
+    async fn count_frames(&self, media: Vec<u8>) -> usize {
+        let path = self.path("received");
+        fs::write(&path, media).unwrap();
+        let mut ffprobe = Command::new("ffprobe");
+        ffprobe.args(["-v", "error", "-show_entries", "frame=pts", "-of", "default=nw=1"]);
+        let output = ffprobe.arg(path).output().await.unwrap();
+        String::from_utf8_lossy(&output.stdout).matches("pts=").count()
+    }
+
+    /// Relays one publisher of SRT, and drops the data packets for which `is_lost` returns true. It
+    /// gets their numbers, counted from 0.
+    async fn start_lossy_network(&self, is_lost: fn(u32) -> bool) -> SocketAddr {
+        let socket = UdpSocket::bind((self.fixture.ip, 0)).await.unwrap();
+        let address = socket.local_addr().unwrap();
+        let server = self.addresses.srt;
+        tokio::spawn(async move {
+            let mut publisher = server;
+            let mut first_sequence = None;
+            let mut buffer = [0; 1500];
+            while let Ok((size, source)) = socket.recv_from(&mut buffer).await {
+                let sequence = u32::from_be_bytes(buffer[..4].try_into().unwrap());
+                let is_data = sequence >> 31 == 0;
+                if is_data && is_lost(sequence - *first_sequence.get_or_insert(sequence)) {
+                    continue;
+                }
+                if source != server {
+                    publisher = source;
+                }
+                let destination = if source == server { publisher } else { server };
+                let _ = socket.send_to(&buffer[..size], destination).await;
+            }
+        });
+        address
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -83,6 +119,36 @@ impl Ingest {
 
     async fn admit(&mut self) -> Admitted {
         timeout(DEADLINE, self.admissions.recv()).await.unwrap().unwrap()
+    }
+
+    /// Records a connection until it ends.
+    async fn record(&self, connection: Connection) -> Recorder {
+        let record = async {
+            let mut recorder = Recorder::start(connection, &self.path("recordings")).unwrap();
+            wait_until("the recorder has ended", DEADLINE, async || {
+                if let Some(notice) = recorder.poll().await {
+                    panic!("{notice}");
+                }
+                recorder.has_ended().then_some(())
+            })
+            .await;
+            recorder
+        };
+        LocalSet::new().run_until(record).await
+    }
+
+    /// Plans a broadcast, and returns its empty timeline.
+    async fn begin_broadcast(&self, first_recording: &[u8]) -> Timeline {
+        let submitted = Submitted::from_broadcast(input::Broadcast {
+            owner: "ada".into(),
+            stream: ID.into(),
+            title: "camera".into(),
+            started_unix_ms: 0,
+        });
+        let transcoder = create_transcoder(self.fixture.store.clone(), BUCKET.to_owned());
+        let begin = transcoder.begin_broadcast(submitted, live::recipe(), first_recording);
+        let plan = Box::pin(begin).await.unwrap();
+        transcoder.read_timeline(&plan).await.unwrap().unwrap()
     }
 
     /// Terminates TLS for one connection, as the load balancer does. It writes `certificate.pem`.
@@ -99,8 +165,8 @@ impl Ingest {
         let target = self.addresses.rtmp;
         tokio::spawn(async move {
             let mut publisher = acceptor.accept(listener.accept().await?.0).await?;
-            let mut relay = TcpStream::connect(target).await?;
-            tokio::io::copy_bidirectional(&mut publisher, &mut relay).await
+            let mut server = TcpStream::connect(target).await?;
+            tokio::io::copy_bidirectional(&mut publisher, &mut server).await
         });
         address
     }
@@ -116,19 +182,42 @@ fn publish(url: &str, options: &[&str]) -> Child {
     command.stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap()
 }
 
+/// Starts the command that the documentation gives for an RTSP camera, without its restart loop.
+fn relay(camera_url: &str, stream_url: &str) -> Child {
+    const LAST_ARGUMENT: &str = "\"$url\"";
+    let page = fs::read_to_string(vp_testkit::repository().join("docs/using/live.md")).unwrap();
+    let page = page.replace("\\\n", " ");
+    let line = page.lines().find(|line| line.contains("-i \"$camera\""));
+    let (_, rest) = line.expect("the page has the command").split_once("ffmpeg ").unwrap();
+    let (arguments, _) = rest.split_once(LAST_ARGUMENT).unwrap();
+
+    let mut shell = Command::new("sh");
+    shell.arg("-c").arg(format!("exec ffmpeg -v error {arguments}{LAST_ARGUMENT}"));
+    shell.env("camera", camera_url).env("url", stream_url);
+    shell.stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap()
+}
+
 async fn succeeds(mut ffmpeg: Child) -> bool {
     timeout(DEADLINE, ffmpeg.wait()).await.unwrap().unwrap().success()
 }
 
-async fn read_copy(admitted: &mut Admitted) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    timeout(DEADLINE, admitted.connection.copy.read_to_end(&mut bytes)).await.unwrap().unwrap();
-    bytes
+async fn read_media(admitted: &mut Admitted) -> Vec<u8> {
+    let mut media = Vec::new();
+    while let Some(report) = timeout(DEADLINE, admitted.connection.reports.recv()).await.unwrap() {
+        if let Report::Media(bytes) = report {
+            media.extend(bytes);
+        }
+    }
+    media
+}
+
+fn read_closed(admitted: &Admitted) -> Closed {
+    admitted.connection.status.closed.get().unwrap().0
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg, MediaMTX and the S3 server: run make test"]
-async fn with_mediamtx_srt_is_decrypted_with_each_key_size_and_across_new_keys() {
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn srt_is_decrypted_with_each_key_size_and_across_new_keys() {
     let mut ingest = Ingest::start().await;
     let file = ingest.path("expected.ts");
     let reference = publish(&file.to_string_lossy(), &CLIP);
@@ -144,15 +233,16 @@ async fn with_mediamtx_srt_is_decrypted_with_each_key_size_and_across_new_keys()
     for publisher in publishers {
         let mut admitted = ingest.admit().await;
         assert_eq!(admitted.key_sha256, hash::digest(KEY.as_bytes()));
-        let copy = read_copy(&mut admitted).await;
-        assert!(copy == expected, "{} bytes for {}", copy.len(), expected.len());
+        let media = read_media(&mut admitted).await;
+        assert!(media == expected, "{} bytes for {}", media.len(), expected.len());
+        assert_eq!(read_closed(&admitted), Closed::ByPublisher);
         assert!(succeeds(publisher).await);
     }
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg, MediaMTX and the S3 server: run make test"]
-async fn with_mediamtx_srt_is_refused_without_the_current_passphrase() {
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn srt_is_refused_without_the_current_passphrase() {
     let mut ingest = Ingest::start().await;
     for options in [
         String::new(),
@@ -172,8 +262,8 @@ async fn with_mediamtx_srt_is_refused_without_the_current_passphrase() {
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg, MediaMTX and the S3 server: run make test"]
-async fn with_mediamtx_rtmps_arrives_through_a_balancer_that_terminates_tls() {
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn rtmps_arrives_through_a_balancer_that_terminates_tls() {
     let mut ingest = Ingest::start().await;
     let url = format!("rtmps://{}/ada/{ID}?key={KEY}", ingest.start_balancer().await);
     let certificate = ingest.path("certificate.pem");
@@ -181,28 +271,108 @@ async fn with_mediamtx_rtmps_arrives_through_a_balancer_that_terminates_tls() {
     let publisher = publish(&url, &[&CLIP[..], &verification].concat());
 
     let mut admitted = ingest.admit().await;
-    assert!(admitted.publisher.is_some(), "MediaMTX has not asked about the key");
-    let mut messages = rtmp::Parser::default().push(&read_copy(&mut admitted).await).unwrap();
-    // The second byte tells a frame from the start and the end of the sequence.
-    messages.retain(|message| message.kind == rtmp::VIDEO && message.body[1] == 1);
-    assert_eq!(messages.len(), CLIP_FRAMES);
+    let media = read_media(&mut admitted).await;
+    assert_eq!(ingest.count_frames(media).await, CLIP_FRAMES);
     assert!(succeeds(publisher).await);
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg, MediaMTX and the S3 server: run make test"]
-async fn with_mediamtx_the_relay_itself_disconnects_a_publisher() {
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn the_server_can_disconnect_a_publisher() {
     let mut ingest = Ingest::start().await;
-    let srt_url = ingest.srt_url(&format!("passphrase={PASSPHRASE}"));
-    let rtmp_url = format!("rtmp://{}/ada/{ID}?key={KEY}", ingest.addresses.rtmp);
-    for url in [srt_url, rtmp_url] {
+    for url in [ingest.srt_url(&format!("passphrase={PASSPHRASE}")), ingest.rtmp_url()] {
         let publisher = publish(&url, &[]);
         let mut admitted = ingest.admit().await;
-        admitted.connection.copy.read_u8().await.unwrap();
+        assert_eq!(admitted.connection.reports.recv().await, Some(Report::NewFile));
 
-        admitted.publisher.take().unwrap().disconnect();
-        read_copy(&mut admitted).await;
-        assert_eq!(admitted.connection.status.closed.get().unwrap().0, Closed::ByServer);
+        admitted.connection.status.publisher.disconnect();
+        read_media(&mut admitted).await;
+        assert_eq!(read_closed(&admitted), Closed::ByServer);
         assert!(!succeeds(publisher).await, "{url}");
     }
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn rtmp_is_refused_without_the_key_and_a_short_stream_arrives() {
+    let mut ingest = Ingest::start().await;
+    assert!(!succeeds(publish(&ingest.rtmp_url().replace(KEY, "wrong"), &CLIP)).await);
+    ingest.fixture.store.head(BUCKET, &keys::notice("ada", ID)).await.unwrap();
+    assert!(ingest.admissions.is_empty());
+
+    assert!(succeeds(publish(&ingest.rtmp_url(), &["-t", "0.2"])).await);
+    let media = read_media(&mut ingest.admit().await).await;
+    assert_eq!(ingest.count_frames(media).await, 5);
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn srt_counts_the_packets_that_no_retransmission_delivers() {
+    let mut ingest = Ingest::start().await;
+    let network = ingest.start_lossy_network(|number| (20..23).contains(&number)).await;
+    let url = ingest.srt_url(&format!("passphrase={PASSPHRASE}"));
+    let url = url.replace(&ingest.addresses.srt.to_string(), &network.to_string());
+    let _publisher = publish(&url, &CLIP);
+
+    let mut admitted = ingest.admit().await;
+    read_media(&mut admitted).await;
+    assert_eq!(admitted.connection.status.lost_packets.load(Ordering::Relaxed), 3);
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn a_hostile_connection_or_a_crashed_receiver_ends_only_itself() {
+    let mut ingest = Ingest::start().await;
+    let victim = publish(&ingest.rtmp_url(), &[]);
+    let mut crashed = ingest.admit().await;
+    let bystander = publish(&ingest.rtmp_url(), &CLIP);
+    let mut unharmed = ingest.admit().await;
+
+    let arguments = format!("vp-receiver\0rtmp\0{}\0", crashed.connection.status.publisher.address);
+    let receiver = processes::all().find(|pid| processes::command_line(*pid) == arguments);
+    processes::signal(receiver.unwrap(), Signal::SIGKILL);
+    let mut hostile = TcpStream::connect(ingest.addresses.rtmp).await.unwrap();
+    let _ = hostile.write_all(&[3; 1 << 20]).await;
+    let _ = timeout(DEADLINE, hostile.read_to_end(&mut Vec::new())).await.unwrap();
+
+    read_media(&mut crashed).await;
+    assert_eq!(read_closed(&crashed), Closed::ByServer);
+    assert!(!succeeds(victim).await);
+
+    let media = read_media(&mut unharmed).await;
+    assert_eq!(ingest.count_frames(media).await, CLIP_FRAMES);
+    assert!(succeeds(bystander).await);
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn a_camera_that_is_relayed_as_documented_loses_nothing() {
+    let mut ingest = Ingest::start().await;
+    let camera_url = camera::start((ingest.fixture.ip, 0).into()).await;
+    let publisher = relay(&camera_url, &ingest.rtmp_url());
+    let connection = ingest.admit().await.connection;
+    let recorder = ingest.record(connection).await;
+    assert!(succeeds(publisher).await);
+
+    let paths = recorder.list_files().unwrap();
+    let mut timeline = ingest.begin_broadcast(&fs::read(&paths[0]).unwrap()).await;
+    let mut batches = Vec::new();
+    let mut lead_s = 0.0_f64;
+    for path in paths {
+        let arrival = recorder.describe_arrival(path.metadata().unwrap().modified().unwrap());
+        let recording = Recording::parse(&fs::read(path).unwrap()).unwrap();
+        batches.extend(timeline.append(recording, arrival));
+
+        let connected_s = arrival.completed_unix_s - arrival.connected_unix_s;
+        lead_s = lead_s.max(timeline.duration_s() - connected_s);
+    }
+    batches.extend(timeline.disconnect());
+    batches.extend(timeline.end());
+
+    let chunks: Vec<_> = batches.iter().flat_map(|batch| &batch.chunks).collect();
+    assert_eq!(chunks.last().unwrap().totals.losses, Losses::default());
+    assert_eq!(chunks.iter().map(|chunk| chunk.received_frames).sum::<u64>(), camera::FRAMES);
+    // There would be a note if the audio were missing.
+    assert_eq!(batches.iter().find_map(|batch| batch.notes.first()), None);
+    assert!(lead_s > 3.0, "the test has lost its burst: the lead is only {lead_s} s");
 }

@@ -4,21 +4,20 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fs, io, mem};
 
 use anyhow::{Context, bail, ensure};
 use tempfile::TempDir;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStderr, ChildStdin, Command};
 use tokio::task::{JoinHandle, spawn_local};
-use vp_live::flv::FlvWriter;
-use vp_live::rtmp::Parser;
-use vp_media::live::{self, Protocol};
+use vp_media::live::{self, Arrival, Protocol};
 use vp_media::model::losses::{Loss, Losses};
+use vp_receiver::report::Report;
 
+use crate::connection::{Closed, Connection, Status};
 use crate::notice::Notice;
-use crate::relay::{Closed, Connection, Status};
 
 /// Each change of a codec's configuration restarts ffmpeg. A connection gets this many runs, and
 /// one more for each second that it lasts.
@@ -86,10 +85,17 @@ impl Recorder {
         self.list_files()?.iter().map(|path| Ok(path.metadata()?.len())).collect()
     }
 
-    /// How many seconds the publisher had been connected at this time.
-    pub fn connected_s(&self, at: SystemTime) -> f64 {
-        let until = self.status.closed.get().map_or(at, |(_, closed_at)| at.min(*closed_at));
-        until.duration_since(self.status.opened_at).unwrap_or_default().as_secs_f64()
+    /// Says when a recording has arrived whose file was last changed at this time.
+    pub fn describe_arrival(&self, modified_at: SystemTime) -> Arrival {
+        let closed_at = self.status.closed.get().map(|(_, closed_at)| *closed_at);
+        let completed_at = closed_at.map_or(modified_at, |closed_at| closed_at.min(modified_at));
+
+        let to_unix_s =
+            |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
+        Arrival {
+            connected_unix_s: to_unix_s(self.status.opened_at),
+            completed_unix_s: to_unix_s(completed_at),
+        }
     }
 
     /// Returns the losses and resets their counts. The reason for a disconnection stays.
@@ -103,10 +109,7 @@ impl Recorder {
 
 async fn record(mut connection: Connection, directory: PathBuf) -> anyhow::Result<()> {
     let mut ffmpeg = None;
-    let feed_result = match connection.protocol {
-        Protocol::Srt => feed_srt(&mut connection, &directory, &mut ffmpeg).await,
-        Protocol::Rtmp => feed_rtmp(&mut connection, &directory, &mut ffmpeg).await,
-    };
+    let feed_result = feed(&mut connection, &directory, &mut ffmpeg).await;
 
     // ffmpeg must finish even after an error, so that the last file is complete.
     let ffmpeg_result = match ffmpeg {
@@ -121,48 +124,32 @@ async fn record(mut connection: Connection, directory: PathBuf) -> anyhow::Resul
     }
 }
 
-/// Pipes MPEG-TS to ffmpeg until the connection ends, and leaves the process in `running`.
-async fn feed_srt(
+/// Pipes the media to ffmpeg until the connection ends. Each file gets a process of its own, and
+/// the last one is left in `running`.
+async fn feed(
     connection: &mut Connection,
     directory: &Path,
     running: &mut Option<Ffmpeg>,
 ) -> anyhow::Result<()> {
-    let mut payload = BufReader::new(&mut connection.copy);
-    // ffmpeg would take a connection without payload for a damaged stream.
-    if !payload.fill_buf().await?.is_empty() {
-        let ffmpeg = running.insert(Ffmpeg::start(Protocol::Srt, 0, directory)?);
-        tokio::io::copy_buf(&mut payload, &mut ffmpeg.input).await?;
-    }
-    Ok(())
-}
-
-/// Pipes FLV to ffmpeg until the connection ends. Each FLV file gets a process of its own, and the
-/// last one is left in `running`.
-async fn feed_rtmp(
-    connection: &mut Connection,
-    directory: &Path,
-    running: &mut Option<Ffmpeg>,
-) -> anyhow::Result<()> {
-    let mut parser = Parser::default();
-    let mut writer = FlvWriter::default();
     let mut runs = 0;
-    let mut buffer = vec![0; 1 << 16];
-
-    while let size @ 1.. = connection.copy.read(&mut buffer).await? {
-        for message in parser.push(&buffer[..size])? {
-            let Some(tags) = writer.write(message)? else { continue };
-            if tags.begins_file {
+    while let Some(report) = connection.reports.recv().await {
+        match report {
+            Report::NewFile => {
                 if let Some(ffmpeg) = running.take() {
                     ffmpeg.finish().await?;
                 }
                 let age = connection.status.opened_at.elapsed().unwrap_or_default();
                 ensure!(runs < INITIAL_RUNS + age.as_secs(), "Its format changes too often.");
-                *running = Some(Ffmpeg::start(Protocol::Rtmp, runs, directory)?);
+                *running = Some(Ffmpeg::start(connection.protocol, runs, directory)?);
                 runs += 1;
             }
-            if let Some(ffmpeg) = running {
-                ffmpeg.input.write_all(&tags.bytes).await?;
+            Report::Media(bytes) => {
+                if let Some(ffmpeg) = running {
+                    ffmpeg.input.write_all(&bytes).await?;
+                }
             }
+            Report::Unusable(reason) => bail!(reason),
+            _ => {}
         }
     }
     Ok(())

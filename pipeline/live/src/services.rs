@@ -59,15 +59,12 @@ impl Services {
     }
 }
 
-/// Where this process and the MediaMTX of its node listen.
+/// Where this process listens.
 #[derive(Clone, Copy)]
 pub struct Addresses {
-    pub admission: SocketAddr,
+    pub health: SocketAddr,
     pub rtmp: SocketAddr,
     pub srt: SocketAddr,
-    pub mediamtx_api: SocketAddr,
-    pub mediamtx_rtmp: SocketAddr,
-    pub mediamtx_srt: SocketAddr,
 }
 
 impl Addresses {
@@ -76,12 +73,9 @@ impl Addresses {
             read_variable(name)?.parse().with_context(|| format!("{name} is not ADDRESS:PORT"))
         };
         Ok(Self {
-            admission: read_address("VP_LIVE_LISTEN")?,
+            health: read_address("VP_HEALTH_LISTEN")?,
             rtmp: read_address("VP_RTMP_LISTEN")?,
             srt: read_address("VP_SRT_LISTEN")?,
-            mediamtx_api: read_address("VP_MEDIAMTX_API")?,
-            mediamtx_rtmp: read_address("VP_MEDIAMTX_RTMP")?,
-            mediamtx_srt: read_address("VP_MEDIAMTX_SRT")?,
         })
     }
 }

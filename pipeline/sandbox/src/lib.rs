@@ -1,4 +1,5 @@
-//! Confines ffmpeg, ffprobe, speech-to-text and functions, because a video may exploit them.
+//! Confines ffmpeg, ffprobe, Python and the receivers of live streams, because a video or a
+//! publisher may exploit them.
 //!
 //! ```text
 //! user          root becomes `nobody`
@@ -14,8 +15,8 @@ mod confinement;
 mod system_calls;
 
 use std::fs::File;
-use std::io;
-use std::os::fd::AsRawFd;
+use std::io::{self, IoSlice};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -29,6 +30,8 @@ use landlock::{
 use nix::errno::Errno;
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::libc::{self, CLOSE_RANGE_CLOEXEC, SYS_close_range};
+use nix::sys::resource::{Resource, setrlimit};
+use nix::sys::socket::{ControlMessage, MsgFlags, sendmsg};
 use nix::sys::{prctl, signal::Signal};
 use nix::unistd::{fchdir, geteuid};
 use vp_common::files::change_owner;
@@ -38,6 +41,28 @@ pub use crate::confinement::{Confinement, OPT_IN_VARIABLE, has_landlock};
 
 /// The dynamic linker and the shared libraries read these paths.
 const SYSTEM_PATHS: [&str; 5] = ["/usr", "/lib", "/lib64", "/etc/ld.so.cache", "/dev/urandom"];
+const PYTHON_PATHS: [&str; 4] = [
+    // Numerical libraries choose their code by these.
+    "/proc/cpuinfo",
+    "/sys/devices/system/cpu",
+    // ONNX Runtime warns unless it can list these links, whose targets stay unreadable.
+    "/sys/bus/pci/devices",
+    // Python's `mimetypes` needs this.
+    "/etc/mime.types",
+];
+/// A receiver buffers at most 32 MiB of RTMP, and the stacks of libsrt's threads take 40 MiB.
+const RECEIVER_MEMORY_BYTES: u64 = 192 << 20;
+
+/// The kinds of confined processes, which differ in what they need.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Profile {
+    /// It reads and writes plain files, as ffmpeg and the receiver of RTMP do.
+    Plain,
+    /// It can also create directories, read the processor's features and receive descriptors.
+    Python,
+    /// It can also use a UDP socket that it has inherited.
+    Srt,
+}
 
 /// Builds a command that runs `binary` from `PATH` in the sandbox. The process works in
 /// `directory` and must get paths relative to it, because `nobody` may be unable to search the
@@ -48,7 +73,7 @@ const SYSTEM_PATHS: [&str; 5] = ["/usr", "/lib", "/lib64", "/etc/ld.so.cache", "
 /// # Errors
 /// The binary or the directory is missing, or [`Confinement::check`] fails.
 pub fn command(binary: &str, directory: &Path) -> anyhow::Result<Command> {
-    build_command(binary, directory, None)
+    build_command(binary, Profile::Plain, directory, None)
 }
 
 /// A file or directory outside its own that a confined process may read.
@@ -69,16 +94,48 @@ impl ReadOnly {
     }
 }
 
-/// Works like [`command`], but the process can also read `shared`.
+/// Works like [`command`], but the process can also read `shared`, and has this profile.
 ///
 /// # Errors
 /// They are those of [`command`].
 pub fn command_reading(
     binary: &str,
+    profile: Profile,
     directory: &Path,
     shared: &ReadOnly,
 ) -> anyhow::Result<Command> {
-    build_command(binary, directory, Some(Arc::clone(&shared.0)))
+    build_command(binary, profile, directory, Some(Arc::clone(&shared.0)))
+}
+
+/// Builds a command for the receiver of a live stream, which has limited memory and no directory.
+/// Like any other confined process, it is killed when the thread that started it ends.
+///
+/// # Errors
+/// [`Confinement::check`] fails.
+pub fn receiver_command(binary: &ReadOnly, profile: Profile) -> anyhow::Result<Command> {
+    let mut command = confine(&binary.path(), profile, None, Some(Arc::clone(&binary.0)))?;
+    // The allocator would otherwise reserve 64 MiB of addresses for each thread.
+    command.env("MALLOC_ARENA_MAX", "1");
+
+    let limit_memory = || {
+        setrlimit(Resource::RLIMIT_CORE, 0, 0)?;
+        Ok(setrlimit(Resource::RLIMIT_AS, RECEIVER_MEMORY_BYTES, RECEIVER_MEMORY_BYTES)?)
+    };
+    // SAFETY: the closure only makes system calls.
+    unsafe { command.pre_exec(limit_memory) };
+    Ok(command)
+}
+
+/// Sends a short message with open files to a process of [`Profile::Python`], over a Unix socket.
+///
+/// # Errors
+/// The process has ended.
+pub fn send_files(socket: impl AsFd, message: &[u8], files: &[BorrowedFd<'_>]) -> io::Result<()> {
+    let descriptors: Vec<_> = files.iter().map(AsRawFd::as_raw_fd).collect();
+    let rights = [ControlMessage::ScmRights(&descriptors)];
+    let socket = socket.as_fd().as_raw_fd();
+    sendmsg::<()>(socket, &[IoSlice::new(message)], &rights, MsgFlags::MSG_NOSIGNAL, None)?;
+    Ok(())
 }
 
 /// Creates a pipe for raw frames. A confined process can neither create nor enlarge one.
@@ -96,31 +153,53 @@ pub fn create_pipe() -> io::Result<(io::PipeReader, io::PipeWriter)> {
 
 fn build_command(
     binary: &str,
+    profile: Profile,
     directory: &Path,
     shared: Option<Arc<File>>,
 ) -> anyhow::Result<Command> {
     let path = find_binary(binary).with_context(|| format!("{binary} is not installed"))?;
     let working_directory =
         File::open(directory).with_context(|| format!("opening {}", directory.display()))?;
+    let command = confine(&path, profile, Some(working_directory), shared)?;
+
+    if geteuid().is_root() {
+        change_owner(directory, NOBODY, NOBODY)
+            .with_context(|| format!("changing the owner of {}", directory.display()))?;
+    }
+    Ok(command)
+}
+
+fn confine(
+    binary: &Path,
+    profile: Profile,
+    directory: Option<File>,
+    shared: Option<Arc<File>>,
+) -> anyhow::Result<Command> {
     let ruleset = match Confinement::check()? {
         Confinement::Complete => {
-            let ruleset = build_ruleset(&path, &working_directory, shared.as_deref());
+            let ruleset = build_ruleset(binary, profile, directory.as_ref(), shared.as_deref());
             Some(ruleset.context("building the Landlock rules")?)
         }
         Confinement::WithoutLandlock => None,
     };
-    let filter = system_calls::build_filter().context("building the seccomp filter")?;
+    let further_calls = match profile {
+        Profile::Plain => &[],
+        Profile::Python => system_calls::FOR_PYTHON,
+        Profile::Srt => system_calls::FOR_SRT,
+    };
+    let filter =
+        system_calls::build_filter(further_calls).context("building the seccomp filter")?;
 
-    let mut command = Command::new(path);
+    let mut command = Command::new(binary);
     command.env_clear();
     if geteuid().is_root() {
-        change_owner(directory, NOBODY, NOBODY)
-            .with_context(|| format!("changing the owner of {}", directory.display()))?;
         command.uid(NOBODY).gid(NOBODY);
     }
 
     let confine = move || {
-        fchdir(&working_directory)?;
+        if let Some(directory) = &directory {
+            fchdir(directory)?;
+        }
         // gVisor reads the end of the range as a signed number.
         // SAFETY: this only marks descriptors, so that the process inherits no file or socket.
         Errno::result(unsafe { libc::syscall(SYS_close_range, 3, i32::MAX, CLOSE_RANGE_CLOEXEC) })?;
@@ -143,7 +222,8 @@ fn build_command(
 /// Builds the Landlock rules, which say what the process may do with which files.
 fn build_ruleset(
     binary: &Path,
-    directory: &File,
+    profile: Profile,
+    directory: Option<&File>,
     shared: Option<&File>,
 ) -> Result<RulesetCreated, landlock::RulesetError> {
     let mut readable = SYSTEM_PATHS.map(PathBuf::from).to_vec();
@@ -152,12 +232,17 @@ fn build_ruleset(
     readable.extend(binary.ancestors().nth(2).map(|prefix| prefix.join("lib")));
 
     // Links and pipes are not allowed, because the caller reads the outputs with its own rights.
-    let writable = AccessFs::ReadFile
+    let mut writable = AccessFs::ReadFile
         | AccessFs::ReadDir
         | AccessFs::WriteFile
         | AccessFs::Truncate
         | AccessFs::MakeReg
         | AccessFs::RemoveFile;
+    if profile == Profile::Python {
+        readable.extend(PYTHON_PATHS.map(PathBuf::from));
+        writable |= AccessFs::MakeDir | AccessFs::RemoveDir | AccessFs::Refer;
+    }
+    let directory = directory.map(|directory| PathBeneath::new(directory, writable));
     let shared = shared.map(|shared| PathBeneath::new(shared, AccessFs::from_read(ABI::V1)));
 
     Ruleset::default()
@@ -168,6 +253,5 @@ fn build_ruleset(
         .create()?
         .add_rules(path_beneath_rules(readable, AccessFs::from_read(ABI::V1)))?
         .add_rules(path_beneath_rules(["/dev/null"], AccessFs::ReadFile | AccessFs::WriteFile))?
-        .add_rules(shared.map(Ok::<_, landlock::RulesetError>))?
-        .add_rule(PathBeneath::new(directory, writable))
+        .add_rules(shared.into_iter().chain(directory).map(Ok::<_, landlock::RulesetError>))
 }

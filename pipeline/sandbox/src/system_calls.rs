@@ -40,12 +40,27 @@ const ALLOWED_ON_ARCHITECTURE: &[c_long] = &[
 #[cfg(not(target_arch = "x86_64"))]
 const ALLOWED_ON_ARCHITECTURE: &[c_long] = &[];
 
+/// Libraries keep caches in directories, and a function's process gets its pipes over a socket.
+#[rustfmt::skip]
+pub const FOR_PYTHON: &[c_long] = &[
+    libc::SYS_mkdirat, libc::SYS_flock, libc::SYS_fsync, libc::SYS_fdatasync, libc::SYS_recvmsg,
+    #[cfg(target_arch = "x86_64")] libc::SYS_mkdir,
+    #[cfg(target_arch = "x86_64")] libc::SYS_rmdir,
+];
+
+/// None of these creates or connects a socket.
+#[rustfmt::skip]
+pub const FOR_SRT: &[c_long] = &[
+    libc::SYS_recvmsg, libc::SYS_sendmsg, libc::SYS_getsockname, libc::SYS_getsockopt,
+    libc::SYS_setsockopt,
+];
+
 /// Builds a filter under which every other call fails with ENOSYS. That makes glibc use `clone`
 /// instead of `clone3`, whose flags a filter cannot read, and makes `abort` end with SIGSEGV.
-pub fn build_filter() -> Result<BpfProgram, BackendError> {
+pub fn build_filter(further_calls: &[c_long]) -> Result<BpfProgram, BackendError> {
     // A call with an empty list of rules is allowed with any arguments.
     let mut rules = BTreeMap::new();
-    for call in ALLOWED.iter().chain(ALLOWED_ON_ARCHITECTURE) {
+    for call in ALLOWED.iter().chain(ALLOWED_ON_ARCHITECTURE).chain(further_calls) {
         rules.insert(*call, Vec::new());
     }
 

@@ -18,8 +18,11 @@ int main(int argc, char **argv) {
     listener.sin_addr.s_addr = htonl(INADDR_LOOPBACK);
     struct sockaddr *address = (struct sockaddr *)&listener;
 
-    report("inherited", fcntl(7, F_GETFD));
+    report("inherited", fcntl(70, F_GETFD));
     report("output", open("output", O_CREAT | O_WRONLY, 0600));
+    report("memory", malloc(256 << 20) ? 0 : -1);
+    report("mkdir", mkdir("directory", 0700));
+    report("cpuinfo", open("/proc/cpuinfo", O_RDONLY));
     report("tcp", connect(socket(AF_INET, SOCK_STREAM, 0), address, sizeof listener));
     report("udp", socket(AF_INET, SOCK_DGRAM, 0));
     report("unix", socket(AF_UNIX, SOCK_STREAM, 0));

@@ -9,7 +9,7 @@ use std::process::{Command, Output};
 
 use nix::fcntl::{FcntlArg, fcntl};
 use tempfile::TempDir;
-use vp_sandbox::{OPT_IN_VARIABLE, has_landlock};
+use vp_sandbox::{OPT_IN_VARIABLE, Profile, ReadOnly, has_landlock};
 
 /// Creates a directory with `bin/ffmpeg`, a task's directory and another job's file. Everybody may
 /// use all of them, so that only the sandbox can refuse an access.
@@ -31,11 +31,11 @@ fn create_root() -> TempDir {
     root
 }
 
-/// Opens descriptor 7 in such a way that child processes inherit it.
+/// Opens descriptor 70 in such a way that child processes inherit it.
 fn leak_descriptor() {
     let file = fs::File::open("/dev/null").expect("it exists");
-    // `F_DUPFD` takes the first free number from 7 on, and does not set close-on-exec.
-    fcntl(&file, FcntlArg::F_DUPFD(7)).expect("a copy");
+    // `F_DUPFD` takes the first free number from 70 on, and does not set close-on-exec.
+    fcntl(&file, FcntlArg::F_DUPFD(70)).expect("a copy");
 }
 
 fn confine(root: &Path, binary: &str) -> anyhow::Result<Command> {
@@ -57,7 +57,30 @@ fn run_attacks(mut command: Command, root: &Path) -> String {
 #[test]
 fn with_landlock_a_hostile_binary_can_only_write_its_output() {
     let root = create_root();
-    assert_eq!(run_attacks(confine(root.path(), "ffmpeg").unwrap(), root.path()), "output");
+    assert_eq!(run_attacks(confine(root.path(), "ffmpeg").unwrap(), root.path()), "output memory");
+}
+
+#[test]
+fn with_landlock_python_gains_only_directories_and_the_features_of_the_processor() {
+    let root = create_root();
+    let binary = root.path().join("bin/ffmpeg");
+    let shared = ReadOnly::open(&root.path().join("bin")).unwrap();
+    let task = root.path().join("task");
+
+    let command =
+        vp_sandbox::command_reading(binary.to_str().unwrap(), Profile::Python, &task, &shared);
+    assert_eq!(run_attacks(command.unwrap(), root.path()), "output memory mkdir cpuinfo");
+}
+
+#[test]
+fn with_landlock_a_hostile_receiver_can_do_nothing_at_all() {
+    let root = create_root();
+    let binary = ReadOnly::open(&root.path().join("bin/ffmpeg")).unwrap();
+    for profile in [Profile::Plain, Profile::Srt] {
+        let mut command = vp_sandbox::receiver_command(&binary, profile).unwrap();
+        command.current_dir(root.path());
+        assert_eq!(run_attacks(command, root.path()), "");
+    }
 }
 
 #[test]
@@ -71,9 +94,10 @@ fn with_landlock_a_shared_directory_can_be_read_but_not_changed_or_left() {
     }
 
     let succeeds = |script: &str| {
-        let shared = vp_sandbox::ReadOnly::open(&shared).unwrap();
+        let shared = ReadOnly::open(&shared).unwrap();
+        let task = root.path().join("task");
         let mut command =
-            vp_sandbox::command_reading("sh", &root.path().join("task"), &shared).unwrap();
+            vp_sandbox::command_reading("sh", Profile::Plain, &task, &shared).unwrap();
         command.args(["-c", script]).arg(shared.path()).output().unwrap().status.success()
     };
     let scripts = ["exec <$0/model", "exec >>$0/model", "exec >$0/new", "exec <$0/../secret"];
@@ -84,7 +108,11 @@ fn with_landlock_a_shared_directory_can_be_read_but_not_changed_or_left() {
 #[test]
 fn only_the_protection_of_files_depends_on_landlock() {
     let root = create_root();
-    let expected = if has_landlock() { "output" } else { "output read write list proc delete" };
+    let expected = if has_landlock() {
+        "output memory"
+    } else {
+        "output memory cpuinfo read write list proc delete"
+    };
     assert_eq!(run_attacks(confine(root.path(), "ffmpeg").unwrap(), root.path()), expected);
 }
 
@@ -118,8 +146,8 @@ fn every_attempt_succeeds_without_the_sandbox() {
     let root = create_root();
     let mut command = Command::new(root.path().join("bin/ffmpeg"));
     command.current_dir(root.path().join("task"));
-    let attempts = "inherited output tcp udp unix environment read write chmod list proc symlink \
-                    link fifo signal delete fork";
+    let attempts = "inherited output memory mkdir cpuinfo tcp udp unix environment read write \
+                    chmod list proc symlink link fifo signal delete fork";
     assert_eq!(run_attacks(command, root.path()).trim_end_matches(" root"), attempts);
 }
 

@@ -21,8 +21,6 @@ use crate::{Region, hostile, kubernetes::objects, machine::Machine, slots::Slot}
 
 const HEADING: &str = "## What a compromised process reaches";
 const SPARK_MASTER_UI_PORT: u16 = 8080;
-const LIVE_ADMISSION_PORT: u16 = 8891;
-const MEDIAMTX_PORTS: [u16; 2] = [8892, 8893];
 
 /// Whether a process reaches the targets of each column, by the column's title.
 type Row = BTreeMap<String, bool>;
@@ -65,7 +63,7 @@ pub fn check_table(region: &Region) -> anyhow::Result<()> {
                 let mut targets = targets.clone();
                 targets.retain(|target| !is_exempt(target, &victim, &machine, group));
 
-                for difference in compare(row, &machine, &targets, &reached) {
+                for difference in compare(row, &targets, &reached) {
                     differences.push(format!("{name} on {}: {difference}", machine.address));
                 }
                 tested.insert(victim.name);
@@ -120,7 +118,7 @@ fn parse_table(page: &str) -> anyhow::Result<BTreeMap<String, Row>> {
     Ok(table)
 }
 
-fn compare(row: &Row, machine: &Machine, targets: &[Target], reached: &[String]) -> Vec<String> {
+fn compare(row: &Row, targets: &[Target], reached: &[String]) -> Vec<String> {
     let mut differences = Vec::new();
     for column in row.keys() {
         if !targets.iter().any(|target| target.column == column) {
@@ -129,7 +127,7 @@ fn compare(row: &Row, machine: &Machine, targets: &[Target], reached: &[String])
     }
 
     for Target { column, location } in targets {
-        let expected = row.get(*column).map(|&yes| yes && !is_remote_mediamtx(location, machine));
+        let expected = row.get(*column).copied();
         match (expected, reached.contains(location)) {
             (None, _) => differences.push(format!("the column {column} is missing")),
             (Some(false), true) => differences.push(format!("reaches {location} ({column})")),
@@ -140,13 +138,7 @@ fn compare(row: &Row, machine: &Machine, targets: &[Target], reached: &[String])
     differences
 }
 
-/// MediaMTX may answer only its own node, so nobody else must reach it.
-fn is_remote_mediamtx(location: &str, machine: &Machine) -> bool {
-    let Ok(socket) = location.parse::<SocketAddrV4>() else { return false };
-    MEDIAMTX_PORTS.contains(&socket.port()) && *socket.ip() != machine.address
-}
-
-/// These are the other exceptions that the text below the table names.
+/// These are the exceptions that the text below the table names.
 fn is_exempt(target: &Target, victim: &Victim, machine: &Machine, group: &str) -> bool {
     let Ok(socket) = target.location.parse::<SocketAddrV4>() else {
         let is_in_slot = |slot: &String| target.location.contains(&format!("/slots/{slot}/"));
@@ -156,10 +148,9 @@ fn is_exempt(target: &Target, victim: &Victim, machine: &Machine, group: &str) -
         return false;
     }
 
-    let is_admission = victim.name == "mediamtx" && socket.port() == LIVE_ADMISSION_PORT;
     // On the victim's own node this port is only another address of a pod.
     let is_node_port = socket.port() == REDIS_NODE_PORT;
-    group == "workers" || is_admission || is_node_port
+    group == "workers" || is_node_port
 }
 
 fn list_victims(

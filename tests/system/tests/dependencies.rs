@@ -22,7 +22,8 @@ const ALLOWED: &str = "
     vp-worker: vp-aws vp-common vp-jobs vp-store vp-transcode
     vp-kafka: vp-aws vp-cluster vp-common vp-jobs
     vp-ingest: vp-aws vp-common vp-jobs vp-kafka vp-media vp-store vp-transcode
-    vp-live: vp-aws vp-common vp-jobs vp-kafka vp-media vp-sandbox vp-store vp-transcode
+    vp-receiver: vp-media
+    vp-live: vp-aws vp-common vp-jobs vp-kafka vp-media vp-receiver vp-sandbox vp-store vp-transcode
     vp-trace: vp-aws vp-cluster vp-jobs vp-store
     vp-publish: vp-aws vp-common vp-jobs vp-store vp-trace
     vp-deploy: vp-aws vp-cluster vp-common vp-jobs vp-pki vp-proto vp-store

@@ -74,7 +74,7 @@ fn with_machines_a_batch_is_delivered_to_another_bucket() -> anyhow::Result<()> 
 
 #[test]
 #[ignore = "needs root and the image: run make test-all"]
-fn with_machines_the_firewall_around_mediamtx_lets_srt_and_rtmp_through() -> anyhow::Result<()> {
+fn with_machines_the_firewall_lets_srt_and_rtmp_through() -> anyhow::Result<()> {
     run_scenario(|region| {
         let clip = broadcasts::make_clip(region, "counter.mp4", "-t 120 -s 160x90 -g 50")?;
         for protocol in ["srt", "rtmp"] {

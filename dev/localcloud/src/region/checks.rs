@@ -115,7 +115,7 @@ fn missing_binaries(options: &UpOptions) -> Vec<String> {
     let mut missing = Vec::new();
     let mut binaries = vec!["vp-localcloud"];
     if options.coordinators {
-        binaries.extend([COORDINATOR, "vp-agent", "vp-worker", "vp-live"]);
+        binaries.extend([COORDINATOR, "vp-agent", "vp-worker", "vp-live", "vp-receiver"]);
     }
     if options.lambda {
         binaries.extend(["vp-ingest", "vp-publish"]);

@@ -8,9 +8,6 @@ use vp_common::role::{self, Role};
 /// Begin of a path in the components' directory, in the files of a role.
 const COMPONENTS: &str = "{{ components }}/";
 
-/// The only component that may be missing, because it comes from conda-forge.
-pub(super) const MEDIAMTX: &str = "mediamtx/bin/mediamtx";
-
 /// Needs of all roles of a catalogue.
 #[derive(Debug, Default)]
 pub(super) struct Needs {
@@ -41,7 +38,6 @@ pub(super) fn needs(directory: &Path) -> std::io::Result<Needs> {
             }
         }
     }
-    needs.components.remove(MEDIAMTX);
     Ok(needs)
 }
 

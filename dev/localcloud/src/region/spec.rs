@@ -6,14 +6,12 @@ use vp_common::user_data::{GroupFile, SpecFile};
 
 use super::error::RegionError;
 use super::options::UpOptions;
-use super::roles::MEDIAMTX;
 
 const MAX_NODES: u32 = 200;
 
 /// The given or the default spec, completed from the options: it has both groups, with their types.
 pub(super) fn spec(options: &UpOptions) -> Result<SpecFile, RegionError> {
-    let has_live = options.components.join(MEDIAMTX).exists();
-    let default = || vp_deploy::default_roles(options.machines.is_some(), has_live);
+    let default = || vp_deploy::default_roles(options.machines.is_some(), true);
     let text = options.spec_yaml.clone().unwrap_or_else(default);
     let mut spec: SpecFile = vp_common::parse_yaml(&text).map_err(RegionError::Spec)?;
     let core = options.nodes.map(|nodes| (nodes, nodes));

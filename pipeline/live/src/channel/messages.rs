@@ -6,8 +6,8 @@
 
 use vp_store::web::quota::Limit;
 
+use crate::connection::{Closed, Publisher};
 use crate::notice::Notice;
-use crate::relay::{Closed, Publisher};
 
 #[derive(Clone, Debug)]
 pub enum Event {
@@ -16,10 +16,7 @@ pub enum Event {
         candidate: Candidate,
         backlog: Option<Backlog>,
     },
-    RecorderStarted {
-        candidate: Candidate,
-        closed: Option<Closed>,
-    },
+    RecorderStarted(Candidate),
     RecorderNotStarted(Candidate),
     /// The process is to exit, so no admission follows. The next process resumes the broadcast.
     StopRequested,
@@ -95,8 +92,7 @@ pub enum Action {
 /// A connection with the right key that wants to become the channel's publisher.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Candidate {
-    /// It is `None` if the connection had already ended when it was admitted.
-    pub publisher: Option<Publisher>,
+    pub publisher: Publisher,
     pub key_sha256: String,
 }
 

@@ -17,8 +17,8 @@ use super::messages::{Action, Backlog, Candidate, Event, StreamCheck};
 use super::state::{MAX_RECORDING_BYTES, State};
 use crate::admission::Admitted;
 use crate::broadcast::Broadcast;
+use crate::connection::Connection;
 use crate::recorder::Recorder;
-use crate::relay::Connection;
 use crate::services::{RETRY_DELAY, Services};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -128,8 +128,8 @@ impl Channel {
     }
 
     async fn report_admission(&mut self, admitted: Admitted) -> anyhow::Result<()> {
-        let Admitted { connection, publisher, key_sha256, .. } = admitted;
-        let candidate = Candidate { publisher, key_sha256 };
+        let Admitted { connection, key_sha256, .. } = admitted;
+        let candidate = Candidate { publisher: connection.status.publisher.clone(), key_sha256 };
         let backlog = self.measure_backlog().ok();
 
         self.new_connection = Some(connection);
@@ -213,9 +213,8 @@ impl Channel {
         let connection = self.new_connection.take().context("there is no new connection")?;
         match Recorder::start(connection, &self.services.recordings_directory) {
             Ok(recorder) => {
-                let closed = recorder.closed();
                 self.recorders.push_back(recorder);
-                Ok(Event::RecorderStarted { candidate, closed })
+                Ok(Event::RecorderStarted(candidate))
             }
             Err(error) => {
                 tracing::warn!(%error, "recorder not started");
@@ -245,7 +244,7 @@ impl Channel {
         let broadcast = Broadcast::begin(
             &self.services,
             &self.stream,
-            &record.options.name,
+            &record.options,
             start_unix_ms,
             &file.bytes,
         )
@@ -256,13 +255,13 @@ impl Channel {
 
     async fn append_recording(&mut self) -> anyhow::Result<Event> {
         let file = self.read_recording()?;
-        let connected_s = self.oldest_recorder()?.connected_s(file.completed_at);
+        let arrival = self.oldest_recorder()?.describe_arrival(file.completed_at);
 
         let broadcast = self.broadcast()?;
         if file.is_first_of_run {
             broadcast.extend(Timeline::interrupt).await?;
         }
-        broadcast.extend(|timeline| timeline.append(file.recording, connected_s)).await?;
+        broadcast.extend(|timeline| timeline.append(file.recording, arrival)).await?;
         Ok(Event::RecordingAppended)
     }
 

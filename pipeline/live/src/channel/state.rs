@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use super::messages::{Action, Backlog, Candidate, Event, StreamCheck};
+use crate::connection::{Closed, Publisher};
 use crate::notice::Notice;
-use crate::relay::{Closed, Publisher};
 
 /// How often the job and the stream are checked for changes by users and administrators.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -75,7 +75,7 @@ impl State {
     pub fn handle(&mut self, event: Event, now: Instant) -> Vec<Action> {
         match event {
             Event::Admitted { candidate, backlog } => self.consider(candidate, backlog, now),
-            Event::RecorderStarted { candidate, closed } => self.accept(candidate, closed, now),
+            Event::RecorderStarted(candidate) => self.accept(candidate, now),
             Event::RecorderNotStarted(candidate) => reject(candidate, Some(Notice::Overloaded)),
             Event::StopRequested => self.stop(),
 
@@ -136,29 +136,12 @@ impl State {
         }
     }
 
-    fn accept(
-        &mut self,
-        candidate: Candidate,
-        closed: Option<Closed>,
-        now: Instant,
-    ) -> Vec<Action> {
-        self.publisher = candidate.publisher;
+    fn accept(&mut self, candidate: Candidate, now: Instant) -> Vec<Action> {
+        self.publisher = Some(candidate.publisher);
         self.key_sha256 = Some(candidate.key_sha256);
         self.queued_recorders += 1;
         self.note_progress(now);
-
-        // A connection that has ended before its admission is never followed, so its end is
-        // reported here.
-        if self.has_publisher() {
-            vec![Action::Notify(Notice::Connected)]
-        } else if closed == Some(Closed::ByServer) {
-            vec![
-                Action::NoteDisconnection(Notice::ConnectionBroken),
-                Action::Notify(Notice::ConnectionBroken),
-            ]
-        } else {
-            vec![Action::Notify(Notice::Disconnected)]
-        }
+        vec![Action::Notify(Notice::Connected)]
     }
 
     fn stop(&mut self) -> Vec<Action> {
@@ -317,7 +300,7 @@ impl State {
 fn reject(candidate: Candidate, notice: Option<Notice>) -> Vec<Action> {
     let mut actions = Vec::new();
     actions.extend(notice.map(Action::Notify));
-    actions.extend(candidate.publisher.map(Action::Disconnect));
+    actions.push(Action::Disconnect(candidate.publisher));
     actions
 }
 

@@ -8,8 +8,8 @@ use super::messages::Action::{self, *};
 use super::messages::Event::{self, *};
 use super::messages::{Backlog, Candidate, StreamCheck};
 use super::state::State;
+use crate::connection::{Closed, Publisher};
 use crate::notice::Notice;
-use crate::relay::{Closed, Publisher};
 
 const STILL_CONNECTED: Event = RecorderPolled { closed: None, has_ended: false };
 const HUNG_UP: Event = RecorderPolled { closed: Some(Closed::ByPublisher), has_ended: true };
@@ -69,7 +69,7 @@ fn publisher(id: &str) -> Publisher {
 }
 
 fn candidate(id: &str) -> Candidate {
-    Candidate { publisher: Some(publisher(id)), key_sha256: "key".to_owned() }
+    Candidate { publisher: publisher(id), key_sha256: "key".to_owned() }
 }
 
 fn admission(id: &str) -> Event {
@@ -77,7 +77,7 @@ fn admission(id: &str) -> Event {
 }
 
 fn recorder_start(id: &str) -> Event {
-    RecorderStarted { candidate: candidate(id), closed: None }
+    RecorderStarted(candidate(id))
 }
 
 fn backlog(file_bytes: &[&[u64]]) -> Backlog {
@@ -160,19 +160,11 @@ fn a_candidate_is_rejected_if_the_stream_is_taken_or_cannot_be_recorded() {
 }
 
 #[test]
-fn a_connection_that_ended_before_its_admission_is_still_recorded() {
-    let broken = Notice::ConnectionBroken;
-    let cases = [
-        (Closed::ByPublisher, vec![Notify(Notice::Disconnected)]),
-        (Closed::ByServer, vec![NoteDisconnection(broken.clone()), Notify(broken)]),
-    ];
-    for (closed, expected) in cases {
-        let candidate = Candidate { publisher: None, ..candidate("gone") };
-        Scenario::idle().play([
-            (0, RecorderStarted { candidate, closed: Some(closed) }, expected),
-            (1, FilesListed { count: 1, has_recorder_ended: true }, vec![BeginBroadcast]),
-        ]);
-    }
+fn a_connection_that_ends_before_its_first_recording_is_still_recorded() {
+    Scenario::connected().play([
+        (0, HUNG_UP, vec![Notify(Notice::Disconnected)]),
+        (1, FilesListed { count: 1, has_recorder_ended: true }, vec![BeginBroadcast]),
+    ]);
 }
 
 #[test]

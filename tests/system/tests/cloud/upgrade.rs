@@ -235,7 +235,7 @@ fn follow_runbook(operator: &Operator) -> Result<()> {
 
 #[test]
 #[ignore = "needs a region and a second build: run make test-all SUITES=upgrade"]
-fn with_mediamtx_an_upgrade_loses_nothing_and_can_be_rolled_back_until_it_is_finalized() {
+fn an_upgrade_loses_nothing_and_can_be_rolled_back_until_it_is_finalized() {
     let operator = Operator::new(false);
     // The worker stays, because the test compares the instances before and after a refusal.
     operator.configure("workers: {min: 1, max: 1}");

@@ -124,7 +124,7 @@ fn deploy(operator: &Operator) {
 
 #[test]
 #[ignore = "needs a region: run make test-all"]
-fn with_mediamtx_a_strict_region_passes_after_the_admin_has_changed_the_password() {
+fn a_strict_region_passes_after_the_admin_has_changed_the_password() {
     let operator = Operator::with_options(false, &["--strict"]);
     operator.configure("workers: {idle_s: 10}");
     let config = operator.directory.join("config.yaml");

@@ -1,5 +1,4 @@
-//! Parses the bytes that an RTMP publisher sends, without I/O. It only listens, because MediaMTX
-//! responds to them. Section numbers are those of Adobe's RTMP specification 1.0.
+//! Joins the chunks that a publisher sends into messages, and writes those of the server (5.3).
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -13,7 +12,7 @@ const MAX_BUFFERED_BYTES: usize = 32 << 20;
 /// This value in a timestamp field says that the real timestamp follows in 32 bits.
 const EXTENDED_TIMESTAMP: u32 = 0xff_ffff;
 
-const SET_CHUNK_SIZE: u8 = 1;
+pub const SET_CHUNK_SIZE: u8 = 1;
 const ABORT: u8 = 2;
 pub const AUDIO: u8 = 8;
 pub const VIDEO: u8 = 9;
@@ -24,6 +23,14 @@ pub struct Message {
     pub kind: u8,
     pub timestamp_ms: u32,
     pub body: Vec<u8>,
+}
+
+/// Writes a message as a single chunk, so `body` must fit into the chunk size that we have set.
+pub fn write_message(chunk_stream: u8, kind: u8, message_stream: u32, body: &[u8]) -> Vec<u8> {
+    let timestamp = [0; 3];
+    let length = (body.len() as u32).to_be_bytes();
+    [&[chunk_stream][..], &timestamp, &length[1..], &[kind], &message_stream.to_le_bytes(), body]
+        .concat()
 }
 
 /// A chunk leaves out the fields that equal those of the last chunk of its chunk stream (5.3.1.2).
@@ -43,7 +50,7 @@ struct ChunkStream {
     body: Vec<u8>,
 }
 
-/// Joins RTMP chunks into messages (5.3).
+/// Skips the handshake, and joins the chunks after it into messages.
 pub struct Parser {
     input: Vec<u8>,
     /// Where the next chunk begins in `input`.
@@ -54,7 +61,7 @@ pub struct Parser {
 }
 
 /// Removes a big-endian number from the front of `input`, unless that has too few bytes.
-fn take_number(input: &mut &[u8], bytes: usize) -> Option<u32> {
+pub fn take_number(input: &mut &[u8], bytes: usize) -> Option<u32> {
     let digits = input.split_off(..bytes)?;
     Some(digits.iter().fold(0, |number, byte| (number << 8) | u32::from(*byte)))
 }
@@ -146,31 +153,6 @@ impl Header {
         }
         Some(self)
     }
-}
-
-/// Finds the `PATH?QUERY` to which a connection publishes, in its first bytes. The commands
-/// `connect` and `publish` each name a part of it (7.2).
-pub fn find_target(bytes: &[u8]) -> Option<String> {
-    let messages = Parser::default().push(bytes).ok()?;
-    let application = find_string_after(&messages, b"\0\x03app", 0)?;
-    // A transaction number and a null come before the name.
-    let name = find_string_after(&messages, b"\x02\0\x07publish", 10)?;
-    Some(format!("{application}/{name}"))
-}
-
-/// Finds the AMF0 string that begins `gap_bytes` after `marker`. Such a string consists of the
-/// byte 2, a length of two bytes, and the text.
-fn find_string_after<'a>(
-    messages: &'a [Message],
-    marker: &[u8],
-    gap_bytes: usize,
-) -> Option<&'a str> {
-    messages.iter().find_map(|Message { body, .. }| {
-        let marker_at = body.windows(marker.len()).position(|window| window == marker)?;
-        let mut rest = body.get(marker_at + marker.len() + gap_bytes..)?.strip_prefix(&[2])?;
-        let length = take_number(&mut rest, 2)? as usize;
-        str::from_utf8(rest.get(..length)?).ok()
-    })
 }
 
 #[cfg(test)]

@@ -1,0 +1,7 @@
+//! The parts of `vp-receiver` that need no I/O. That binary speaks RTMP or SRT with one publisher,
+//! in a sandbox, and passes the media on to `vp-live` (`docs/internals/live.md`).
+#![forbid(unsafe_code)]
+
+pub mod flv;
+pub mod report;
+pub mod rtmp;

@@ -1,0 +1,9 @@
+//! The server's side of RTMP for one publisher, without I/O. Section numbers are those of Adobe's
+//! RTMP specification 1.0.
+
+mod amf;
+mod chunks;
+mod session;
+
+pub use chunks::{AUDIO, HANDSHAKE_BYTES, Message, VIDEO};
+pub use session::{Event, Session};
