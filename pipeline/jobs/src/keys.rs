@@ -66,6 +66,8 @@ define_keys! {
     block(job: &JobId, block: &str) = "work/{job}/in/{block}";
     /// Holds an intermediate file, such as a media segment or a playlist of the preview.
     artifact(job: &JobId, name: &str) = "work/{job}/out/{name}";
+    /// Holds the part of a broadcast's rows that belongs to one segment. It is written only once.
+    live_rows(job: &JobId, name: &str, segment: &str) = "work/{job}/out/{name}.{segment}";
     /// Holds one output file of a batch's job, which is delivered from there.
     staged(job: &JobId, name: &str) = "work/{job}/staged/{name}";
     /// Lists what a task has produced. It is written last, so it also marks the task as done.

@@ -24,4 +24,18 @@ pub struct Live {
     pub dropped_renditions: usize,
     /// Sentences for the user.
     pub notes: Vec<String>,
+    /// Only a broadcast whose recipe has rows has this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rows: Option<RowsProgress>,
+}
+
+/// How far the rows of a broadcast are.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct RowsProgress {
+    /// All segments before the one with this number have their rows.
+    pub end: u64,
+    /// Where those segments end on the timeline.
+    pub end_s: f64,
+    /// How much more video has arrived.
+    pub lag_s: f64,
 }

@@ -55,7 +55,7 @@ impl From<&BatchItem> for PlannedBatch {
 }
 
 /// Where tasks get their input. The variants have no field in common, so their JSON needs no tag.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub enum PlannedInput {
     Upload(PlannedUpload),
@@ -74,12 +74,18 @@ pub struct PlannedUpload {
 }
 
 /// A broadcast, whose tasks arrive one by one in `Segment` records.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PlannedBroadcast {
     /// The id of the owner's stream.
     pub stream: String,
     /// The number of video renditions in its ladder.
     pub renditions: usize,
+    /// With rows, this much video must follow a segment before their task can run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rows_lookahead_s: Option<f64>,
+    /// With a transform, this much video must follow a segment before it can be encoded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub transform_lookahead_s: Option<f64>,
 }
 
 /// The error for work that needs an upload but was given a broadcast, which is a bug in vp.

@@ -136,7 +136,8 @@ pub const RETRY_LIMITS: [RetryLimit; 6] = [
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Outcome {
     pub state: TaskState,
-    /// Why the task is not done. For `failed`, `fatal`, `crashed` and `hung`, users read it.
+    /// Why the task is not done. For `failed`, `fatal`, `crashed` and `hung`, users read it. A
+    /// live task that is done says here why its function has failed.
     pub reason: Option<String>,
     /// The traceback of a function's exception, for the log.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -203,6 +204,9 @@ pub struct Progress {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Segment {
     pub task: Task,
+    /// This task makes the segment's rows, if the recipe has any and the segment has video.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rows: Option<Task>,
     pub durations: Durations,
     /// Sentences for the user about what the publisher sends.
     pub notes: Vec<String>,

@@ -1,10 +1,11 @@
-"""Calls a user's function for each frame of a task. It runs in the sandbox, between two ffmpegs.
+"""Calls a user's function for each frame of its tasks. It runs in the sandbox, between two ffmpegs.
 
-    runner.py DIRECTORY SETTINGS
+    runner.py DIRECTORY
 
-DIRECTORY has function.py, and SETTINGS is `RunnerSettings` of pipeline/media/src/encode/passes.rs
-as JSON. Frames arrive on the standard input. Rows go to a file, and transformed frames to the
-standard output.
+DIRECTORY has function.py. The standard input is a socket, on which each task arrives as the JSON of
+`RunnerSettings` in pipeline/media/src/encode/passes.rs, with two descriptors: one for reading
+frames, and one for writing rows or transformed frames. The process answers with a line of JSON, and
+waits for the next task. pipeline/transcode/src/runner.rs is the other side.
 """
 
 import contextlib
@@ -16,37 +17,43 @@ import json
 import math
 import os
 import resource
+import socket
 import sys
 import time
 import traceback
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from fractions import Fraction
+from types import ModuleType
 from types import SimpleNamespace as Settings
 from typing import BinaryIO
 
 import numpy as np
 
-# pipeline/transcode/src/tasks/function.rs reads these two files.
 STATUS_FILE = "function-status.json"
-ERROR_FILE = "function-error.json"
 STATUS_BYTES = 64
+MAX_SETTINGS_BYTES = 1 << 16
 
 MIN_IMPORT_TIMEOUT_S = 60
 MAX_FRAME_ROWS_MB = 1
 # pipeline/media/src/package/collect.rs checks this again.
 MAX_TASK_ROWS_MB = 256
 MAX_TEXT_CHARS = 5000
+MAX_REASON_CHARS = 300
 
 
 @dataclass(unsafe_hash=True)
 class Frame:
-    """What a function gets. Frames compare by their time, so they can be keys of a cache."""
+    """What a function gets. Frames compare by their task and time, so they can be keys of a cache.
+
+    Those of two tasks never compare equal, because they may belong to different videos.
+    """
 
     time_s: float
     pixels: np.ndarray = field(compare=False, repr=False)
     _ticks: int = field(repr=False)
+    _task: int = field(repr=False)
     before: list["Frame"] = field(default_factory=list, compare=False, repr=False)
     after: list["Frame"] = field(default_factory=list, compare=False, repr=False)
 
@@ -61,7 +68,7 @@ class Frame:
         raise AttributeError(f"a frame has no {name}, only pixels, time_s, before and after")
 
 
-def read_frames(stream: BinaryIO, settings: Settings) -> Iterator[Frame]:
+def read_frames(stream: BinaryIO, settings: Settings, task: int) -> Iterator[Frame]:
     """Reads raw RGB frames, each after a line in ffmpeg's `framecrc` format with its timestamp."""
     time_base = Fraction(*settings.time_base)
     interval_ticks = Fraction(*settings.interval_ticks)
@@ -78,7 +85,7 @@ def read_frames(stream: BinaryIO, settings: Settings) -> Iterator[Frame]:
         ticks = int(line.split(b",")[2])
         if ticks // interval_ticks > last_interval:
             last_interval = ticks // interval_ticks
-            yield Frame(round(float(ticks * time_base), 6), pixels, ticks)
+            yield Frame(round(float(ticks * time_base), 6), pixels, ticks, task)
 
 
 def add_neighbours(frames: Iterator[Frame], settings: Settings) -> Iterator[Frame]:
@@ -92,12 +99,12 @@ def add_neighbours(frames: Iterator[Frame], settings: Settings) -> Iterator[Fram
             frame.pixels.flags.writeable = not has_neighbours
             after.append(frame)
         if not after:
-            return
+            break
 
         frame = after.popleft()
         if settings.called["start"] <= frame._ticks < settings.called["end"]:
             pixels = frame.pixels.copy() if has_neighbours else frame.pixels
-            current = Frame(frame.time_s, pixels, frame._ticks, list(before), list(after))
+            current = replace(frame, pixels=pixels, before=list(before), after=list(after))
             yield current
             current._release()
 
@@ -105,13 +112,16 @@ def add_neighbours(frames: Iterator[Frame], settings: Settings) -> Iterator[Fram
         if len(before) > settings.frames_before:
             before.popleft()._release()
 
+    for frame in before:
+        frame._release()
+
 
 def convert_to_json(value: object) -> object:
-    """Replaces NumPy's types, and the numbers that JSON lacks."""
-    if isinstance(value, np.ndarray | np.generic):
-        if value.dtype in (np.float16, np.float32):
-            # A direct conversion would turn 0.12 into 0.11999999731779099.
-            value = np.asarray(value).astype(str).astype(float)
+    """Replaces arrays, tensors, and the numbers that JSON lacks."""
+    if isinstance(value, np.ndarray | np.generic) and value.dtype in (np.float16, np.float32):
+        # A direct conversion would turn 0.12 into 0.11999999731779099.
+        value = np.asarray(value).astype(str).astype(float)
+    if hasattr(value, "tolist"):
         value = value.tolist()
     if isinstance(value, dict):
         return {convert_to_json(key): convert_to_json(item) for key, item in value.items()}
@@ -122,7 +132,28 @@ def convert_to_json(value: object) -> object:
     return value
 
 
-def call_rows(function: Callable, frame: Frame) -> bytes:
+def describe_time(time_s: float, settings: Settings) -> dict[str, float]:
+    """Returns the fields with which each row begins."""
+    clock = settings.wall_clock
+    if clock is None:
+        return {"time_s": time_s}
+    unix_ms = max(clock["earliest_ms"], clock["origin_ms"] + round(time_s * 1000))
+    return {"time_s": time_s, "unix_ms": unix_ms}
+
+
+def encode_row(row: dict) -> bytes:
+    return json.dumps(row, ensure_ascii=False).encode(errors="replace") + b"\n"
+
+
+def encode_gap(frame: Frame, reason: str, settings: Settings) -> bytes:
+    """Returns the row that stands for those of a frame on which the function has failed."""
+    interval_s = Fraction(*settings.interval_ticks) * Fraction(*settings.time_base)
+    end_s = frame.time_s + max(interval_s, 1 / Fraction(*settings.rate))
+    gap = {"end_s": round(end_s, 6), "reason": reason[:MAX_REASON_CHARS]}
+    return encode_row(describe_time(frame.time_s, settings) | {"vp_gap": gap})
+
+
+def call_rows(function: Callable, frame: Frame, settings: Settings) -> bytes:
     """Returns the rows of a frame as JSON Lines."""
     earliest_s = frame.time_s
     latest_s = frame.after[0].time_s if frame.after else frame.time_s
@@ -137,17 +168,17 @@ def call_rows(function: Callable, frame: Frame) -> bytes:
     for row in rows:
         if not isinstance(row, dict):
             raise TypeError(f"a row must be a dict, not {type(row).__name__}")
-        row = {"time_s": earliest_s} | convert_to_json(row)
-        row["time_s"] = float(row["time_s"])
-        if not earliest_s <= row["time_s"] <= latest_s:
+        row = convert_to_json(row)
+        time_s = float(row.pop("time_s", earliest_s))
+        if not earliest_s <= time_s <= latest_s:
             allowed = "from frame.time_s to frame.after[0].time_s, so that rows stay in order"
             raise ValueError(f"a row's time_s must be {allowed}; use another key")
 
-        line = json.dumps(row, ensure_ascii=False).encode() + b"\n"
+        line = encode_row(describe_time(time_s, settings) | row)
         total_bytes += len(line)
         if total_bytes > MAX_FRAME_ROWS_MB * 1e6:
             raise ValueError(f"the rows of one frame exceed the limit of {MAX_FRAME_ROWS_MB} MB")
-        lines.append((row["time_s"], line))
+        lines.append((time_s, line))
 
     lines.sort(key=lambda timed_line: timed_line[0])
     return b"".join(line for _, line in lines)
@@ -220,14 +251,27 @@ class MatroskaWriter:
         return encoded
 
 
+class FunctionError(Exception):
+    """The user's code has raised an exception."""
+
+    def __init__(self, report: dict[str, object], is_fatal: bool) -> None:
+        """`report` is an `Exception` of pipeline/transcode/src/runner.rs."""
+        super().__init__(report["message"])
+        self.report = report
+        self.is_fatal = is_fatal
+
+
 class Supervisor:
     """Limits the function, and tells the task what it is doing, in case the process dies."""
 
-    def __init__(self, directory: str, memory_mb: int) -> None:
+    def __init__(self, directory: str) -> None:
         self.directory = directory
-        self.memory_mb = memory_mb
+        self.memory_mb = 0
         self.status_file = os.open(STATUS_FILE, os.O_WRONLY)
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+
+    def limit_memory(self, memory_mb: int) -> None:
+        self.memory_mb = memory_mb
         # Unlike the address space, this does not count libraries and read-only mappings.
         resource.setrlimit(resource.RLIMIT_DATA, (memory_mb << 20, memory_mb << 20))
 
@@ -244,23 +288,24 @@ class Supervisor:
         try:
             yield
         except BaseException as error:
-            self.fail(error)
-        resource.setrlimit(resource.RLIMIT_CPU, (hard_limit, hard_limit))
-        self.set_status("waiting")
+            raise self.describe(error, status) from None
+        finally:
+            resource.setrlimit(resource.RLIMIT_CPU, (hard_limit, hard_limit))
+            self.set_status("waiting")
 
-    def fail(self, error: BaseException) -> None:
+    def describe(self, error: BaseException, status: object) -> FunctionError:
         # After a MemoryError, the function's variables must make room for the report.
         traceback.clear_frames(error.__traceback__)
         details = traceback.TracebackException.from_exception(error)
         while details.stack and not details.stack[0].filename.startswith(self.directory):
             del details.stack[0]
 
-        report = {"message": self.shorten_paths(self.explain(error))[:MAX_TEXT_CHARS]}
+        message = self.shorten_paths(self.explain(error))[:MAX_TEXT_CHARS]
+        report = {"status": status, "message": message}
         if details.stack:
             report["traceback"] = self.shorten_paths("".join(details.format()))[-MAX_TEXT_CHARS:]
-        with open(ERROR_FILE, "w", encoding="utf-8", errors="replace") as file:
-            json.dump(report, file, ensure_ascii=False)
-        exit_now(1)
+        # A leak would make every later call fail too, so it needs a new process.
+        return FunctionError(report, is_fatal=isinstance(error, MemoryError))
 
     def explain(self, error: BaseException) -> str:
         if isinstance(error, MemoryError):
@@ -270,75 +315,125 @@ class Supervisor:
         if isinstance(error, ModuleNotFoundError):
             return f"{message}; pin its package in requirements.txt"
         if isinstance(error, OSError) and error.errno in (errno.ENOSYS, errno.EACCES):
-            return f"{message}; the sandbox allows no network, processes or other directories"
+            return f"{message}; the sandbox allows no network, processes or files outside its home"
         return message
 
     def shorten_paths(self, text: str) -> str:
         return text.replace(f"{self.directory}/", "").replace(f"{os.environ['PYTHONPATH']}/", "")
 
 
-def exit_now(code: int) -> None:
-    """Exits without waiting for any thread that the function has started."""
-    sys.stderr.flush()
-    os._exit(code)
+class Task:
+    """Calls the function for the frames of one task."""
+
+    def __init__(self, number: int, settings: Settings, supervisor: Supervisor) -> None:
+        self.number = number
+        self.settings = settings
+        self.supervisor = supervisor
+        # This is the first exception after which the task has gone on.
+        self.exception: FunctionError | None = None
+
+    def run(self, decoder: BinaryIO, output: BinaryIO) -> None:
+        frames = add_neighbours(read_frames(decoder, self.settings, self.number), self.settings)
+        if self.settings.entry_point == "rows":
+            with output:
+                self.write_rows(frames, output)
+            return
+
+        with contextlib.suppress(BrokenPipeError), output:
+            self.write_frames(frames, output)
+        # If the encoder has failed, the decoder must not fail too, which would hide the cause.
+        while decoder.read(1 << 20):
+            pass
+
+    def write_rows(self, frames: Iterator[Frame], file: BinaryIO) -> None:
+        for frame in frames:
+            module = self.import_function()
+            try:
+                with self.supervisor.watch({"calling": frame.time_s}, self.settings.timeout_s):
+                    lines = call_rows(module.rows, frame, self.settings)
+                    if file.tell() + len(lines) > MAX_TASK_ROWS_MB * 1e6:
+                        raise ValueError(f"the rows of one task exceed {MAX_TASK_ROWS_MB} MB")
+            except FunctionError as error:
+                self.tolerate(error)
+                lines = encode_gap(frame, str(error), self.settings)
+            file.write(lines)
+
+    def write_frames(self, frames: Iterator[Frame], encoder: BinaryIO) -> None:
+        writer = MatroskaWriter(encoder, self.settings)
+        for frame in frames:
+            module = self.import_function()
+            try:
+                with self.supervisor.watch({"calling": frame.time_s}, self.settings.timeout_s):
+                    pixels = call_transform(module.transform, frame)
+            except FunctionError as error:
+                self.tolerate(error)
+                pixels = np.zeros((self.settings.height, self.settings.width, 3), np.uint8)
+            writer.write(frame._ticks, pixels)
+
+    def import_function(self) -> ModuleType:
+        """This waits for the first frame, because at a low rate most chunks have none."""
+        if "function" not in sys.modules:
+            timeout_s = max(self.settings.timeout_s, MIN_IMPORT_TIMEOUT_S)
+            with self.supervisor.watch("importing", timeout_s):
+                importlib.import_module("function")
+        return sys.modules["function"]
+
+    def tolerate(self, error: FunctionError) -> None:
+        """Raises the error unless this is a broadcast, which goes on with the next frame."""
+        is_broadcast = self.settings.wall_clock is not None
+        if error.is_fatal or not is_broadcast:
+            raise error
+        self.exception = self.exception or error
 
 
-def take_pipes() -> tuple[BinaryIO, BinaryIO]:
-    """Moves the pipes aside, so that neither `input` nor a library's `printf` damages a frame."""
-    pipes = open(os.dup(0), "rb"), open(os.dup(1), "wb")
+def take_socket() -> socket.socket:
+    """Moves the socket aside, so that a library that reads its standard input cannot get a task."""
+    # Without these arguments, Python would ask the kernel, which the sandbox does not allow.
+    control = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM, proto=0, fileno=os.dup(0))
     for descriptor in (0, 1):
         # The sandbox does not allow `dup2`.
         os.close(descriptor)
         fcntl.fcntl(2, fcntl.F_DUPFD, descriptor)
     sys.stdout = sys.stderr
-    return pipes
+    return control
 
 
-def run(directory: str, settings: Settings, supervisor: Supervisor) -> None:
-    decoder, encoder = take_pipes()
+def respond(control: socket.socket, is_complete: bool, error: FunctionError | None) -> None:
+    sys.stderr.flush()
+    response = {"is_complete": is_complete, "exception": error.report if error else None}
+    os.write(control.fileno(), encode_row(response))
+
+
+def serve(control: socket.socket, supervisor: Supervisor) -> None:
+    """Runs tasks until the socket is closed, or until one fails."""
+    for number in itertools.count():
+        supervisor.set_status("waiting")
+        message, descriptors, _, _ = socket.recv_fds(control, MAX_SETTINGS_BYTES, maxfds=2)
+        if not message:
+            return
+
+        settings = Settings(**json.loads(message))
+        supervisor.limit_memory(settings.memory_mb)
+        task = Task(number, settings, supervisor)
+        try:
+            with open(descriptors[0], "rb") as decoder:
+                task.run(decoder, open(descriptors[1], "wb"))
+        except MemoryError as error:
+            return respond(control, False, supervisor.describe(error, "waiting"))
+        except FunctionError as error:
+            return respond(control, False, error)
+        respond(control, True, task.exception)
+
+
+def main(directory: str) -> None:
     # The files are reached through a descriptor, because the sandbox's user may be unable to search
     # the directories above them. OpenCV and `Path.resolve` would replace that by the real path.
     os.path.realpath = lambda path, strict=False: os.path.abspath(path)
     sys.path[0] = directory
 
-    supervisor.set_status("waiting")
-    frames = add_neighbours(read_frames(decoder, settings), settings)
-    # At a low rate, most chunks have no frame for the function, and need not load its model.
-    if first_frame := next(frames, None):
-        frames = itertools.chain([first_frame], frames)
-        with supervisor.watch("importing", max(settings.timeout_s, MIN_IMPORT_TIMEOUT_S)):
-            module = importlib.import_module("function")
-
-    if settings.rows_file:
-        with open(settings.rows_file, "wb") as file:
-            for frame in frames:
-                with supervisor.watch({"calling": frame.time_s}, settings.timeout_s):
-                    lines = call_rows(module.rows, frame)
-                    if file.tell() + len(lines) > MAX_TASK_ROWS_MB * 1e6:
-                        raise ValueError(f"the rows of one task exceed {MAX_TASK_ROWS_MB} MB")
-                file.write(lines)
-        return
-
-    with contextlib.suppress(BrokenPipeError), encoder:
-        writer = MatroskaWriter(encoder, settings)
-        for frame in frames:
-            with supervisor.watch({"calling": frame.time_s}, settings.timeout_s):
-                pixels = call_transform(module.transform, frame)
-            writer.write(frame._ticks, pixels)
-    # If the encoder has failed, the decoder must not fail too, because that would hide the cause.
-    while decoder.read(1 << 20):
-        pass
-
-
-def main(directory: str, settings_json: str) -> None:
-    settings = Settings(**json.loads(settings_json))
-    supervisor = Supervisor(directory, settings.memory_mb)
-    try:
-        run(directory, settings, supervisor)
-    except MemoryError as error:
-        supervisor.fail(error)
-    supervisor.set_status("done")
-    exit_now(0)
+    serve(take_socket(), Supervisor(directory))
+    # This does not wait for any thread that the function has started.
+    os._exit(0)
 
 
 if __name__ == "__main__":

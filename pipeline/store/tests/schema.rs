@@ -77,6 +77,7 @@ fn list_web_constants() -> Vec<(&'static str, Value)> {
         ("RETRY_PREFIX", json!(keys::RETRY_PREFIX)),
         ("BACKUP_DAYS", json!(vp_store::backup::BACKUP_DAYS)),
         ("LIVE_MASTER_PLAYLIST", json!(hls::LIVE)),
+        ("SEGMENT_OFFSET_S", json!(vp_media::model::time::SEGMENT_OFFSET_S)),
         ("LIVE_PREFIX", json!(hls::LIVE_PREFIX)),
         ("LIVE_TARGET_DURATION_S", json!(vp_media::live::TARGET_DURATION_S)),
     ]
@@ -303,8 +304,8 @@ fn generate_validated_types() -> String {
     format!("{code}\nexport interface RecordTypes {{\n{index}}}\n")
 }
 
-fn generate_typescript_schemas() -> String {
-    let definitions = Value::Object(collect_definitions::<(ValidatedRecords, JobRecords)>());
+fn generate_typescript_schemas<Records: JsonSchema>() -> String {
+    let definitions = Value::Object(collect_definitions::<Records>());
     let declaration = "export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = ";
     let definitions = format_schema(declaration, &definitions, "");
     format!("// {BANNER}\n\nimport type {{ z }} from \"zod\";\n\n{definitions};\n")
@@ -378,7 +379,8 @@ fn python_and_typescript_have_the_records_and_keys_of_rust() {
         ("web/service/records.ts", generate_typescript()),
         ("web/service/records/keys.ts", generate_typescript_keys()),
         ("web/service/records/web.ts", generate_validated_types()),
-        ("web/service/records/schemas.ts", generate_typescript_schemas()),
+        ("web/service/records/schemas.ts", generate_typescript_schemas::<ValidatedRecords>()),
+        ("web/service/records/job-schemas.ts", generate_typescript_schemas::<JobRecords>()),
     ] {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(name);
         if env::var_os("VP_UPDATE").is_some() {

@@ -15,6 +15,7 @@ pub const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 const HANG_TIMEOUT: Duration = Duration::from_secs(30);
 /// Linux reports CPU time in units of `USER_HZ`, which is 100.
 const TICK_MS: u64 = 10;
+const TICKS_PER_SAMPLE: u64 = SAMPLE_INTERVAL.as_millis() as u64 / TICK_MS;
 
 /// What some processes have done during one or more samples.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -77,6 +78,19 @@ impl Stat {
     }
 }
 
+/// Returns the CPU time of the children that are not reaped yet, which `getrusage` leaves out.
+pub fn measure_living_children() -> Duration {
+    let threads = fs::read_dir("/proc/self/task").into_iter().flatten().flatten();
+    let lists = threads.flat_map(|thread| fs::read_to_string(thread.path().join("children")));
+
+    let mut cpu_ticks = 0;
+    for list in lists {
+        let children = list.split(' ').filter_map(|pid| Stat::read_child(pid.parse().ok()?));
+        cpu_ticks += children.map(|stat| stat.cpu_ticks).sum::<u64>();
+    }
+    Duration::from_millis(cpu_ticks * TICK_MS)
+}
+
 /// Whether more threads want to run than there are CPUs.
 fn is_host_busy() -> Option<bool> {
     let load = fs::read_to_string("/proc/loadavg").ok()?;
@@ -105,7 +119,10 @@ impl Meter {
         let mut cpu_ticks = 0;
         let mut is_hindered = current.is_empty();
         for (pid, stat) in &current {
-            let before = self.previous.get(pid).copied().unwrap_or_default();
+            // A function's process also has the CPU time of its earlier tasks.
+            let earlier_ticks = stat.cpu_ticks.saturating_sub(TICKS_PER_SAMPLE);
+            let unseen = Stat { cpu_ticks: earlier_ticks, ..Stat::default() };
+            let before = self.previous.get(pid).copied().unwrap_or(unseen);
             cpu_ticks += stat.cpu_ticks.saturating_sub(before.cpu_ticks);
             // A new instance fetches each block of its image when it is first read, which is slow.
             let is_loading = stat.major_faults > before.major_faults;

@@ -8,15 +8,15 @@ use vp_jobs::plan::{PlannedBroadcast, PlannedInput, PlannedOutput};
 use vp_jobs::records::Submitted;
 use vp_jobs::tasks::Segment;
 use vp_jobs::tasks::Task;
-use vp_jobs::{JobId, Plan, hash, keys};
+use vp_jobs::{JobId, Plan, Recipe, hash, keys};
 use vp_media::encode::files::INPUT;
 use vp_media::live::{self, ChunkBatch, Timeline};
+use vp_media::model::function::EntryPoint;
 use vp_media::model::limits::Limits;
 use vp_media::model::live_chunk::LiveChunk;
 use vp_media::model::source::Source;
 use vp_media::model::task::{JobSpec, Work};
 use vp_media::package::hls;
-use vp_media::plan::cost::Cost;
 
 use crate::failure::Failure;
 use crate::probe;
@@ -38,15 +38,23 @@ pub fn build_segments(
     let source = require_source(plan)?;
     let renditions = live::plan_renditions(&plan.spec.recipe, source)?;
     let sha256 = hash::digest(&batch.input);
+    let has_rows = renditions.find_functions(EntryPoint::Rows).next().is_some();
 
     let build_segment = |chunk: &LiveChunk| {
-        let excerpt = live::with_duration(source, chunk.video_s(), chunk.frame_count(), chunk.rate);
-        let cost_s = Cost::estimate(&excerpt, &renditions).total_s();
-        let work = Work::Live { chunk: chunk.clone(), sha256: sha256.clone() };
-        let task = Task::new(&LiveChunk::task_name(chunk.number), cost_s, work);
+        let create_task = |name: String, entry_point, work| {
+            let cost_s = live::estimate_cost_s(source, &renditions, chunk, entry_point);
+            let task = Task::new(&name, cost_s, work);
+            Task { start_s: chunk.start_s(), blocks: blocks.to_vec(), ..task }
+        };
+        let number = chunk.number;
+        let encoding = Work::Live { chunk: chunk.clone(), sha256: sha256.clone() };
+        let rows = Work::LiveRows { number };
+
         Segment {
-            task: Task { start_s: chunk.start_s(), blocks: blocks.to_vec(), ..task },
-            durations: Durations { video_s: excerpt.duration_s, audio_s: chunk.audio_s() },
+            task: create_task(LiveChunk::task_name(number), EntryPoint::Transform, encoding),
+            rows: (has_rows && !is_end_marker(chunk))
+                .then(|| create_task(LiveChunk::rows_task_name(number), EntryPoint::Rows, rows)),
+            durations: Durations { video_s: chunk.video_s(), audio_s: chunk.audio_s() },
             notes: batch.notes.clone(),
         }
     };
@@ -61,6 +69,7 @@ impl Transcoder {
     pub async fn begin_broadcast(
         &self,
         submitted: Submitted,
+        recipe: Recipe,
         recording: &[u8],
     ) -> Result<Plan, Failure> {
         let job = &submitted.job;
@@ -70,7 +79,8 @@ impl Transcoder {
         // Refusing a large result would lose the recording, so live ingest limits the duration.
         let limits = Limits { pixels: MAX_PIXELS, output_bytes: u64::MAX, ..Limits::default() };
         let source = probe_recording(recording, limits).await?;
-        let recipe = live::recipe();
+        let recipe = live::adapt_recipe(recipe)
+            .map_err(|reason| Failure::bad_video(format!("It is refused: {reason}.")))?;
         let renditions = live::plan_renditions(&recipe, &source)?;
         limits.check(&source, &renditions)?;
 
@@ -80,12 +90,19 @@ impl Transcoder {
             columns: None,
             rows: None,
         };
+        let track = live::video_track(&source)?;
         let plan = Plan {
             job: job.clone(),
             owner: broadcast.owner.clone(),
             input: PlannedInput::Broadcast(PlannedBroadcast {
                 stream: broadcast.stream.clone(),
                 renditions: renditions.videos.len(),
+                rows_lookahead_s: live::find_lookahead_s(&renditions, track, EntryPoint::Rows),
+                transform_lookahead_s: live::find_lookahead_s(
+                    &renditions,
+                    track,
+                    EntryPoint::Transform,
+                ),
             }),
             outputs: recipe.outputs.iter().map(Into::into).chain([mp4]).collect(),
             duration_s: None,
@@ -128,18 +145,14 @@ impl Transcoder {
         Ok(stored.task.work == segment.task.work)
     }
 
-    pub(crate) async fn read_segment(
-        &self,
-        job: &JobId,
-        number: usize,
-    ) -> Result<Segment, Failure> {
+    pub(crate) async fn read_segment(&self, job: &JobId, number: u64) -> Result<Segment, Failure> {
         self.store.require_json(&keys::segment(job, &number.to_string())).await
     }
 
     pub(crate) async fn read_last_chunk(&self, job: &JobId) -> Result<Option<LiveChunk>, Failure> {
         let count = self.store.list(&keys::segment(job, "")).await?.len();
         let Some(number) = count.checked_sub(1) else { return Ok(None) };
-        let segment = self.read_segment(job, number).await?;
+        let segment = self.read_segment(job, number as u64).await?;
         Ok(Some(require_chunk(&segment)?.clone()))
     }
 }
@@ -160,7 +173,7 @@ fn require_source(plan: &Plan) -> Result<&Source, Failure> {
     plan.spec.source.as_ref().ok_or_else(|| Failure::missing("the plan's source"))
 }
 
-fn require_chunk(segment: &Segment) -> Result<&LiveChunk, Failure> {
+pub(crate) fn require_chunk(segment: &Segment) -> Result<&LiveChunk, Failure> {
     match &segment.task.work {
         Work::Live { chunk, .. } => Ok(chunk),
         _ => Err(Failure::missing("the live task of a segment")),

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use vp_common::process::find_binary;
 use vp_media::container::ReadAt;
 use vp_media::package::collect::{Artifact, Directory};
-use vp_sandbox::ReadOnly;
+use vp_sandbox::{Profile, ReadOnly};
 
 /// The names of all temporary directories begin with this.
 pub const DIRECTORY_PREFIX: &str = "vp-worker-";
@@ -21,6 +21,7 @@ const READABLE_BY_OTHERS: u32 = 0o004;
 
 /// A directory that is deleted when this is dropped. Its files are safe to open, because the
 /// sandbox lets ffmpeg create no links.
+#[derive(Debug)]
 pub struct Scratch {
     directory: TempDir,
     linked_input: OnceLock<ReadOnly>,
@@ -44,10 +45,21 @@ impl Scratch {
         File::open(self.path(name))
     }
 
-    /// Adds up the sizes of all files.
-    pub fn count_bytes(&self) -> io::Result<u64> {
-        let entries = fs::read_dir(self.root())?.flatten();
-        Ok(entries.filter_map(|entry| entry.metadata().ok()).map(|file| file.len()).sum())
+    /// Adds up the sizes of all files, including those in the directories that Python can create.
+    pub fn count_bytes(&self) -> u64 {
+        let mut total_bytes = 0;
+        let mut directories = vec![self.root().to_owned()];
+        while let Some(directory) = directories.pop() {
+            // A process may delete a directory meanwhile.
+            for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+                let Ok(metadata) = entry.metadata() else { continue };
+                total_bytes += metadata.len();
+                if metadata.is_dir() {
+                    directories.push(entry.path());
+                }
+            }
+        }
+        total_bytes
     }
 
     pub fn read_artifact(&self, artifact: &Artifact) -> io::Result<Vec<u8>> {
@@ -95,7 +107,7 @@ impl Scratch {
             return Ok(command);
         }
         match self.linked_input.get() {
-            Some(input) => vp_sandbox::command_reading(binary, self.root(), input),
+            Some(input) => vp_sandbox::command_reading(binary, Profile::Plain, self.root(), input),
             None => vp_sandbox::command(binary, self.root()),
         }
     }

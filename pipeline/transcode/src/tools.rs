@@ -138,6 +138,16 @@ impl Tools {
         self.pids.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
+    /// Counts a process of an earlier task among those of this one.
+    pub fn adopt(&self, pid: Option<u32>) {
+        self.pids.lock().unwrap_or_else(PoisonError::into_inner).extend(pid);
+    }
+
+    /// Returns how much the scratch directory has grown since it had `input_bytes`.
+    pub fn count_written(&self, input_bytes: u64) -> u64 {
+        self.scratch.count_bytes().saturating_sub(input_bytes)
+    }
+
     /// Runs ffprobe within its time limit, and passes each line of its output to `on_line`.
     pub async fn run_ffprobe(
         &self,
@@ -171,9 +181,10 @@ impl Tools {
         arguments: Vec<String>,
         position: &Cell<Position>,
     ) -> Result<Exit, Failure> {
-        let input_bytes = self.scratch.count_bytes()?;
+        let input_bytes = self.scratch.count_bytes();
         let progress = || position.get();
-        let watchdog = self.run_watchdog("ffmpeg", input_bytes, progress, || false);
+        let watchdog =
+            self.run_watchdog("ffmpeg", || self.count_written(input_bytes), progress, || false);
         tokio::select! {
             exit = self.run_ffmpeg_with(arguments, Stdio::null(), position) => exit,
             Err(failure) = watchdog => Err(failure),
@@ -196,7 +207,7 @@ impl Tools {
         &self,
         build: impl FnOnce() -> anyhow::Result<Command>,
     ) -> Result<Vec<String>, Failure> {
-        let input_bytes = self.scratch.count_bytes()?;
+        let input_bytes = self.scratch.count_bytes();
         let mut lines = Vec::new();
         let line_count = Cell::new(0_u64);
         let on_line = |line: &str| {
@@ -207,8 +218,9 @@ impl Tools {
         };
 
         let child = self.spawn(SPEECH_TO_TEXT, Stdio::null(), Stdio::piped(), build)?;
+        let count_written = || self.count_written(input_bytes);
         let watchdog =
-            self.run_watchdog(SPEECH_TO_TEXT, input_bytes, || line_count.get(), || false);
+            self.run_watchdog(SPEECH_TO_TEXT, count_written, || line_count.get(), || false);
         let exit = tokio::select! {
             exit = wait_for_exit(SPEECH_TO_TEXT, child, on_line) => exit?,
             Err(failure) = watchdog => return Err(failure),
@@ -227,7 +239,7 @@ impl Tools {
     pub async fn run_watchdog<T: PartialEq>(
         &self,
         name: &str,
-        input_bytes: u64,
+        count_written: impl Fn() -> u64,
         progress: impl Fn() -> T,
         runs_function: impl Fn() -> bool,
     ) -> Result<(), Failure> {
@@ -236,7 +248,7 @@ impl Tools {
         let mut stalled = Duration::ZERO;
         while stalled < STALL_TIMEOUT {
             let activity = meter.sample(self.list_pids()).await;
-            self.limits.check_output(self.scratch.count_bytes()?.saturating_sub(input_bytes))?;
+            self.limits.check_output(count_written())?;
 
             let current_progress = progress();
             if current_progress != last_progress {
@@ -294,7 +306,7 @@ impl Tools {
         let child = spawned
             .map_err(|error| Failure::Exhausted(format!("{name} cannot be started: {error:#}")))?;
 
-        self.pids.lock().unwrap_or_else(PoisonError::into_inner).extend(child.id());
+        self.adopt(child.id());
         if let Some(pid) = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())) {
             // This fails if the priority is lower already. Threads that start later inherit it.
             let _ = setpriority_process(Some(pid), self.nice);
@@ -336,7 +348,7 @@ fn is_machine_failure(name: &str, status: ExitStatus, errors: &str) -> bool {
     }
 }
 
-pub async fn read_lines(
+async fn read_lines(
     pipe: Option<impl AsyncRead + Unpin>,
     mut on_line: impl FnMut(&str),
 ) -> std::io::Result<()> {

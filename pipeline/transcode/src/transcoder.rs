@@ -10,6 +10,7 @@ use vp_jobs::keys;
 use vp_jobs::records::Submitted;
 
 use crate::failure::Failure;
+use crate::runner::IdleRunners;
 use crate::store::{Destinations, Store};
 
 const DEFAULT_PART_BYTES: u64 = 32 << 20;
@@ -29,6 +30,7 @@ pub struct Transcoder {
     pub cache: PathBuf,
     /// Whether another machine can take over, so that tasks should give up if this one crawls.
     pub is_replaceable: bool,
+    pub idle_runners: IdleRunners,
 }
 
 impl Transcoder {
@@ -45,6 +47,7 @@ impl Transcoder {
             progress_interval: DEFAULT_PROGRESS_INTERVAL,
             cache,
             is_replaceable: false,
+            idle_runners: IdleRunners::new(1),
         }
     }
 

@@ -1,44 +1,26 @@
 //! Measures the CPU time of tasks. The counters belong to the process, which runs one at a time.
 
-use std::time::Duration;
-
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike;
-use nix::sys::wait::{WaitPidFlag, waitpid};
-use tokio::time::{sleep, timeout};
-use vp_jobs::tasks::{Outcome, TaskState};
-
-/// A child that this process has inherited from a wrapper script may never end.
-const REAP_TIMEOUT: Duration = Duration::from_secs(1);
-const REAP_INTERVAL: Duration = Duration::from_millis(5);
+use vp_jobs::tasks::Outcome;
+use vp_transcode::measure_living_children;
 
 /// Runs a task, and adds the CPU time of this process and its children to the outcome.
 pub async fn measure(task: impl Future<Output = Outcome>) -> nix::Result<Outcome> {
     let before_s = read_total_s()?;
     let outcome = task.await;
-
-    // A task that ends early kills its children without waiting for them. The kernel counts a child
-    // only once it is reaped, so its time would otherwise go to the next task.
-    if outcome.state != TaskState::Done {
-        let _ = timeout(REAP_TIMEOUT, reap_children()).await;
-    }
     Ok(Outcome { cpu_s: Some(read_total_s()? - before_s), ..outcome })
 }
 
-/// Returns when this process has no child left.
-async fn reap_children() {
-    while waitpid(None, Some(WaitPidFlag::WNOHANG)).is_ok() {
-        sleep(REAP_INTERVAL).await;
-    }
-}
-
+/// This includes a function's process, which outlives its task, and children that were killed but
+/// are not reaped yet.
 fn read_total_s() -> nix::Result<f64> {
     let mut total_us = 0;
     for who in [UsageWho::RUSAGE_SELF, UsageWho::RUSAGE_CHILDREN] {
         let usage = getrusage(who)?;
         total_us += (usage.user_time() + usage.system_time()).num_microseconds();
     }
-    Ok(total_us as f64 / 1e6)
+    Ok(total_us as f64 / 1e6 + measure_living_children().as_secs_f64())
 }
 
 #[cfg(test)]
@@ -47,6 +29,7 @@ mod tests {
 
     use tokio::io::AsyncReadExt;
     use tokio::process::Command;
+    use vp_jobs::tasks::TaskState;
 
     use super::*;
 

@@ -29,6 +29,26 @@ pub struct SubmitArguments {
     pub edits: EditArguments,
 }
 
+const ROWS_EXAMPLES: &str = "\
+Examples:
+  vpctl jobs rows JOB --follow
+  touch rows.jsonl; vpctl jobs rows JOB --follow --after $(wc -c <rows.jsonl) >>rows.jsonl
+The second command can be repeated after any interruption, and gets each row exactly once.";
+
+#[derive(Debug, Args)]
+pub struct RowsArguments {
+    /// Job id (or an unambiguous prefix)
+    pub job: String,
+    /// Output to print, if the recipe has several with rows
+    pub name: Option<String>,
+    /// Wait for further rows until the job has ended
+    #[arg(short, long)]
+    pub follow: bool,
+    /// Resume after this many bytes of an earlier output
+    #[arg(long, value_name = "BYTES", default_value_t = 0)]
+    pub after: u64,
+}
+
 #[derive(Debug, Subcommand)]
 pub enum JobsCommand {
     /// List the newest jobs, and older ones that are unfinished
@@ -58,6 +78,9 @@ pub enum JobsCommand {
         #[arg(long, value_name = "DIR", default_value = ".")]
         output: PathBuf,
     },
+    /// Print the rows of a job's function as JSON Lines, also while its broadcast runs
+    #[command(after_help = ROWS_EXAMPLES)]
+    Rows(RowsArguments),
     /// Cancel a job
     Cancel {
         /// Job id (or an unambiguous prefix)

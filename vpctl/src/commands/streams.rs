@@ -52,6 +52,7 @@ fn show_list(screen: &Screen, listing: Listing<StreamSummary>) -> Exit {
     let table = Table::new(&streams)
         .column("ID", |stream| &stream.id)
         .column("NAME", |stream| &stream.options.name)
+        .optional("RECIPE", |stream| stream.options.recipe.as_ref())
         .optional("AGE", |stream| stream.notice.as_ref().map(age))
         .optional("LAST EVENT", |stream| stream.notice.as_ref().map(|notice| &notice.text));
     view::show(screen, &streams, &table.render(screen))

@@ -5,24 +5,21 @@ use crate::encode::audio_outputs::AudioOutputs;
 use crate::encode::encoders::Scope;
 use crate::encode::files::{self, FIRST_FRAME, INPUT, NEXT_FRAME, PCM, PCM_RATE};
 use crate::encode::filters::{audio, scaling, timing};
-use crate::encode::live::LiveCommand;
 use crate::encode::loudness::Gain;
 use crate::encode::video_outputs::VideoOutputs;
 use crate::encode::{encoders, inputs};
 use crate::model::limits::Limits;
-use crate::model::live_chunk::LiveChunk;
 use crate::model::renditions::Renditions;
 use crate::model::source::{AudioTrack, Size, Source, VideoTrack};
 use crate::model::stills::{Purpose, Stills};
 use crate::model::task::{AudioChunk, VideoChunk};
 use crate::model::time::SEGMENT_OFFSET_S;
 
-pub use crate::encode::live::LiveInputs;
-
 /// Builds the commands of one job.
 ///
 /// A list of gains has one entry for each audio track of the source. It is empty if the job does
 /// not normalize loudness, and before the first loudness pass.
+#[derive(Clone, Copy)]
 pub struct Commands<'a> {
     pub source: &'a Source,
     pub renditions: &'a Renditions,
@@ -103,19 +100,6 @@ impl Commands<'_> {
         let mut args = inputs::open_audio_chunk(self.source, self.limits, chunk);
         args.extend(self.audio_outputs(Some(chunk)).measure_loudness(previous_gains));
         args
-    }
-
-    /// Encodes a live chunk, without the `dropped_renditions` largest video renditions. The
-    /// timestamps of its outputs count from the start of the chunk.
-    pub fn encode_live_chunk(
-        &self,
-        track: &VideoTrack,
-        chunk: &LiveChunk,
-        dropped_renditions: usize,
-        inputs: LiveInputs,
-    ) -> Args {
-        let Self { source, renditions, limits } = *self;
-        LiveCommand { source, renditions, track, chunk, inputs }.build(limits, dropped_renditions)
     }
 
     /// Copies each AMR track to a file of its own, which the unchunked commands then read. Returns

@@ -19,6 +19,11 @@ pub const FIRST_FRAME: &str = "first.txt";
 /// The checksum of the first frame after a chunk, in the `framecrc` format.
 pub const NEXT_FRAME: &str = "next.txt";
 
+/// Names the video of a live chunk that a task decodes only for a function's neighbours.
+pub fn neighbour_file(number: u64) -> String {
+    format!("neighbour-{number}")
+}
+
 pub fn video_file(rendition: usize) -> String {
     format!("video-{rendition}.mp4")
 }

@@ -48,8 +48,12 @@ pub(super) fn open_unchunked(source: &Source, limits: &Limits, file: &str) -> Ar
 
 /// Opens the slice in [`INPUT`], and keeps its timestamps.
 pub(super) fn open_chunk(source: &Source, limits: &Limits) -> Args {
+    open_chunk_in(INPUT, source, limits)
+}
+
+pub(super) fn open_chunk_in(file: &str, source: &Source, limits: &Limits) -> Args {
     let demuxer = source.container.split(',').next().unwrap_or_default();
-    [args!["-copyts"], configure_decoding(source, limits), args!["-f", demuxer, "-i", INPUT]]
+    [args!["-copyts"], configure_decoding(source, limits), args!["-f", demuxer, "-i", file]]
         .concat()
 }
 

@@ -1,24 +1,27 @@
-//! The command that encodes a live chunk. It yields exactly the planned frames and samples even if
-//! input is missing, because a broadcast cannot start over.
+//! The commands of a live chunk. They yield exactly the planned frames and samples even if input is
+//! missing, because a broadcast cannot start over.
 
 use std::ops::Range;
 
+use serde_json::json;
+
 use crate::encode::args::{Args, args};
+use crate::encode::command::Commands;
 use crate::encode::encoders::{self, Scope};
-use crate::encode::files::{AUDIO_INPUT, DECODED_FRAMES};
+use crate::encode::files::{AUDIO_INPUT, DECODED_FRAMES, INPUT, neighbour_file};
 use crate::encode::filters::scaling::{self, Target};
 use crate::encode::filters::{audio, timing};
 use crate::encode::inputs;
+use crate::encode::passes::{FunctionStep, Pass};
 use crate::encode::video_outputs::{Branch, map_outputs, split_into};
 use crate::model::aac::AAC_FRAME;
-use crate::model::limits::Limits;
-use crate::model::live_chunk::{AUDIO_RATE, LiveChunk};
-use crate::model::recipe::Effect;
-use crate::model::renditions::Renditions;
-use crate::model::source::{Source, VideoTrack};
+use crate::model::function::{EntryPoint, Window};
+use crate::model::live_chunk::{AUDIO_RATE, CLOCK, LiveChunk, Surroundings};
+use crate::model::source::VideoTrack;
 
-/// Gaps and overlaps in the audio are filled or cut only if they are longer than this.
-const MIN_AUDIO_GAP_S: f64 = 0.03;
+/// Gaps and overlaps in the audio are filled or cut only if they are longer than this. It is less
+/// than one packet.
+const MIN_AUDIO_GAP_S: f64 = 0.015;
 
 /// Which input files a live chunk has. Missing video becomes black, and missing audio silence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,52 +30,162 @@ pub struct LiveInputs {
     pub has_audio: bool,
 }
 
-pub(super) struct LiveCommand<'a> {
-    pub source: &'a Source,
-    pub renditions: &'a Renditions,
+/// Builds the commands of one chunk. The timestamps of its renditions count from its start.
+pub struct LiveCommands<'a> {
+    pub job: Commands<'a>,
     pub track: &'a VideoTrack,
-    pub chunk: &'a LiveChunk,
-    pub inputs: LiveInputs,
+    pub around: &'a Surroundings<'a>,
 }
 
-impl LiveCommand<'_> {
-    pub fn build(&self, limits: &Limits, dropped_renditions: usize) -> Args {
+impl LiveCommands<'_> {
+    /// Lists the passes that encode the chunk, without the `dropped_renditions` largest videos.
+    pub fn list_passes(&self, dropped_renditions: usize, inputs: LiveInputs) -> Vec<Pass> {
+        let has_frames = !self.around.chunk.frames.is_empty();
+        let transform = self.job.renditions.transform().filter(|_| has_frames && inputs.has_video);
+        let Some(index) = transform else {
+            let branches = self.create_branches(self.track, dropped_renditions);
+            let ffmpeg = self.encode(inputs, if has_frames { &branches } else { &[] });
+            return vec![Pass { ffmpeg, function: None }];
+        };
+
+        let audio = self.encode(LiveInputs { has_video: false, ..inputs }, &[]);
+        let encoder = self.encode_transformed(index, dropped_renditions);
+        vec![
+            Pass { ffmpeg: audio, function: None },
+            self.create_function_pass(index, Some(encoder)),
+        ]
+    }
+
+    /// Returns the pass that makes the rows of the function with this index, unless the chunk has
+    /// no frame for it.
+    pub fn create_rows_pass(&self, index: usize) -> Option<Pass> {
+        let has_frames = !self.find_window(index).called.is_empty();
+        has_frames.then(|| self.create_function_pass(index, None))
+    }
+
+    /// Writes the row that stands for all those that this function has not made for the chunk.
+    pub fn write_gap(&self, index: usize, reason: &str) -> Vec<u8> {
+        let to_rounded_s = |tick| (CLOCK.seconds(tick) * 1e6).round() / 1e6;
+        let called = self.find_window(index).called;
+        let time_s = to_rounded_s(called.start);
+        let unix_ms = self.around.chunk.wall_clock.to_unix_ms(time_s);
+
+        let gap = json!({"end_s": to_rounded_s(called.end), "reason": reason});
+        format!("{{\"time_s\": {time_s:?}, \"unix_ms\": {unix_ms}, \"vp_gap\": {gap}}}\n").into()
+    }
+
+    /// Returns the interval of the timeline that the functions with this entry point need to see.
+    pub fn find_decoded_ticks(&self, entry_point: EntryPoint) -> Range<i64> {
+        let mut ticks = self.around.chunk.ticks.clone();
+        for index in self.job.renditions.find_functions(entry_point) {
+            let Window { called, decoded } = self.find_window(index);
+            if !called.is_empty() {
+                ticks = ticks.start.min(decoded.start)..ticks.end.max(decoded.end);
+            }
+        }
+        ticks
+    }
+
+    fn find_window(&self, index: usize) -> Window {
+        self.job.renditions.functions[index].find_live_window(self.track, self.around)
+    }
+
+    /// Encodes the audio, and the video if there are branches.
+    fn encode(&self, available: LiveInputs, branches: &[Branch]) -> Args {
         let mut args = inputs::set_threads(1);
-        if self.inputs.has_video {
-            args.extend(inputs::open_chunk(self.source, limits));
+        if available.has_video {
+            args.extend(inputs::open_chunk(self.job.source, self.job.limits));
         }
-        if self.inputs.has_audio {
-            args.extend(inputs::open_mp4(AUDIO_INPUT, &self.source.container));
+        if available.has_audio {
+            args.extend(inputs::open_mp4(AUDIO_INPUT, &self.job.source.container));
         }
 
-        args.extend(self.build_audio_graph());
-        let mut outputs = args!["-map", "[audio]"];
-        outputs.extend(encoders::encode_audio(&self.renditions.audios[0], 0));
-
-        if !self.chunk.frames.is_empty() {
-            let branches = self.create_branches(dropped_renditions);
-            args.extend(self.build_video_graph(&branches));
-            outputs.extend(map_outputs(&branches));
+        args.extend(self.build_audio_graph(available));
+        if !branches.is_empty() {
+            args.extend(self.build_video_graph(available, branches));
         }
-        args.extend(outputs);
+
+        args.extend(args!["-map", "[audio]"]);
+        args.extend(encoders::encode_audio(&self.job.renditions.audios[0], 0));
+        args.extend(map_outputs(branches));
         args
     }
 
+    fn create_function_pass(&self, index: usize, encoder: Option<Args>) -> Pass {
+        let Surroundings { chunk, neighbours, .. } = self.around;
+        let Window { called, decoded } = self.find_window(index);
+
+        let mut step = FunctionStep::new(self.job.renditions, index, self.track, called);
+        step.encoder = encoder;
+        step.settings.wall_clock = Some(chunk.wall_clock);
+        for neighbour in neighbours {
+            if neighbour.ticks.end <= decoded.start || decoded.end <= neighbour.ticks.start {
+                continue;
+            }
+            let decoder = self.decode_for_function(index, neighbour);
+            if neighbour.number < chunk.number {
+                step.earlier_decoders.push(decoder);
+            } else {
+                step.later_decoders.push(decoder);
+            }
+        }
+        Pass { ffmpeg: self.decode_for_function(index, chunk), function: Some(step) }
+    }
+
+    /// Decodes the chunk or a neighbour, and gives its frames their times on the timeline.
+    fn decode_for_function(&self, index: usize, chunk: &LiveChunk) -> Args {
+        let function = &self.job.renditions.functions[index];
+        let shift = CLOCK.at(chunk.ticks.start);
+        let decoded = self.find_window(index).decoded;
+
+        let mut filters =
+            timing::sample(self.track, shift, decoded, function.interval_ticks(self.track));
+        filters.extend(scaling::scale_for_function(self.track, function.size(self.track)));
+        let branches = [Branch { label: 0, filters, output: encoders::write_to_function(CLOCK) }];
+
+        let file = if self.is_own(chunk) { INPUT.to_owned() } else { neighbour_file(chunk.number) };
+        let mut args = inputs::set_threads(1);
+        args.extend(inputs::open_chunk_in(&file, self.job.source, self.job.limits));
+        args.extend(split_into("[0:v:0]", self.prepare_frames(chunk), &branches));
+        args.extend(map_outputs(&branches));
+        args
+    }
+
+    fn encode_transformed(&self, index: usize, dropped_renditions: usize) -> Args {
+        let size = self.job.renditions.functions[index].size(self.track);
+        let mut track = self.track.clone();
+        track.colours = scaling::describe_transformed(&track.colours, size);
+
+        let mut filters = vec![format!("settb={},setpts=PTS-STARTPTS", CLOCK.0)];
+        filters.extend(scaling::convert_transformed(&track, size));
+        let branches = self.create_branches(&track, dropped_renditions);
+
+        let mut args = inputs::set_threads(1);
+        args.extend(inputs::open_transformed());
+        args.extend(split_into("[0:0]", filters, &branches));
+        args.extend(map_outputs(&branches));
+        args
+    }
+
+    fn is_own(&self, chunk: &LiveChunk) -> bool {
+        chunk.number == self.around.chunk.number
+    }
+
     /// Pads and cuts the audio to the chunk and its overlap, and moves it to time 0.
-    fn build_audio_graph(&self) -> Args {
-        let input = if self.inputs.has_audio {
-            let input_index = if self.inputs.has_video { 1 } else { 0 };
+    fn build_audio_graph(&self, available: LiveInputs) -> Args {
+        let input = if available.has_audio {
+            let input_index = if available.has_video { 1 } else { 0 };
             format!("[{input_index}:a:0]")
         } else {
             format!("anullsrc=r={AUDIO_RATE},")
         };
 
-        let frames = self.chunk.audio_frames_with_overlap();
-        let origin_sample = self.chunk.audio_origin_s * AUDIO_RATE;
+        let frames = self.around.chunk.audio_frames_with_overlap();
+        let origin_sample = self.around.chunk.audio_origin_s * AUDIO_RATE;
         let start = frames.start * AAC_FRAME - origin_sample;
         let end = frames.end * AAC_FRAME - origin_sample;
 
-        let track = &self.source.audio_tracks[self.renditions.audios[0].track_index];
+        let track = &self.job.source.audio_tracks[self.job.renditions.audios[0].track_index];
         let follow_timestamps = format!("async=1:min_hard_comp={MIN_AUDIO_GAP_S}:min_comp=0");
         let filters = [
             format!("aresample={AUDIO_RATE}:{follow_timestamps}:first_pts=0"),
@@ -82,51 +195,61 @@ impl LiveCommand<'_> {
         args!["-filter_complex", format!("{input}{}[audio]", filters.join(","))]
     }
 
-    fn build_video_graph(&self, branches: &[Branch]) -> Args {
-        if self.inputs.has_video {
-            // The log of `showinfo` tells whether there are closed captions.
-            let mut filters = vec!["showinfo=checksum=0".to_owned()];
-            filters.extend(timing::deinterlace(self.track));
-            filters.extend(self.conform_frames(LiveChunk::VIDEO_ORIGIN_S));
-            split_into("[0:v:0]", filters, branches)
-        } else {
-            let size = self.track.size;
-            let mut filters = vec![format!("color=black:s={}x{}", size.width, size.height)];
-            filters.extend(self.conform_frames(0.0));
-            split_into("", filters, branches)
+    fn build_video_graph(&self, available: LiveInputs, branches: &[Branch]) -> Args {
+        let chunk = self.around.chunk;
+        if available.has_video {
+            return split_into("[0:v:0]", self.prepare_frames(chunk), branches);
         }
+
+        let size = self.track.size;
+        let mut filters = vec![format!("color=black:s={}x{}", size.width, size.height)];
+        filters.extend(self.conform_frames(chunk, 0.0));
+        split_into("", filters, branches)
     }
 
-    /// Yields exactly the frames of the chunk, from time 0, and fills gaps with the previous frame.
+    fn prepare_frames(&self, chunk: &LiveChunk) -> Vec<String> {
+        // The log of `showinfo` tells whether there are closed captions.
+        let mut filters = vec!["showinfo=checksum=0".to_owned()];
+        filters.extend(timing::deinterlace(self.track));
+        filters.extend(self.conform_frames(chunk, LiveChunk::VIDEO_ORIGIN_S));
+        filters
+    }
+
+    /// Yields exactly the frames of a chunk, from time 0, and fills gaps with the previous frame.
     /// `origin_s` is the time of frame 0 in the input.
-    fn conform_frames(&self, origin_s: f64) -> Vec<String> {
-        let Range { start, end } = self.chunk.frames;
-        vec![
-            format!("setpts=PTS-round({origin_s}/TB)"),
+    fn conform_frames(&self, chunk: &LiveChunk, origin_s: f64) -> Vec<String> {
+        let mut filters = vec![format!("setpts=PTS-round({origin_s}/TB)")];
+        if self.is_own(chunk) {
             // Each frame gets a key, because the filter prints only frames that have metadata.
-            "metadata=add:key=decoded:value=1".to_owned(),
-            format!("metadata=print:key=decoded:file={DECODED_FRAMES}"),
-            format!("fps={}:start_time=0:eof_action=pass", self.chunk.rate),
-            match self.chunk.black_until {
+            filters.push("metadata=add:key=decoded:value=1".to_owned());
+            filters.push(format!("metadata=print:key=decoded:file={DECODED_FRAMES}"));
+        }
+
+        let Range { start, end } = chunk.frames;
+        filters.extend([
+            format!("fps={}:start_time=0:eof_action=pass", chunk.rate),
+            match chunk.black_until {
                 0 => "null".to_owned(),
                 frame => format!("drawbox=color=black:thickness=fill:enable='lt(n,{frame})'"),
             },
             format!("tpad=stop_mode=clone:stop={end},trim=start_frame={start}:end_frame={end}"),
             format!("setpts=PTS-STARTPTS,settb={}", self.track.timing.clock().0),
-        ]
+        ]);
+        filters
     }
 
-    fn create_branches(&self, dropped_renditions: usize) -> Vec<Branch> {
-        let videos = self.renditions.videos.iter().enumerate().skip(dropped_renditions);
+    /// `track` describes the frames that reach the branches.
+    fn create_branches(&self, track: &VideoTrack, dropped_renditions: usize) -> Vec<Branch> {
+        let videos = self.job.renditions.videos.iter().enumerate().skip(dropped_renditions);
         videos
             .map(|(index, video)| Branch {
                 label: index,
                 filters: scaling::scale(
-                    self.track,
+                    track,
                     video.size,
-                    Target::Video(Effect::None, video.matrix),
+                    Target::Video(video.settings.effect, video.matrix),
                 ),
-                output: encoders::encode_video(&self.track.timing, video, index, Scope::Chunk),
+                output: encoders::encode_video(&track.timing, video, index, Scope::Chunk),
             })
             .collect()
     }

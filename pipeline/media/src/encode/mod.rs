@@ -17,7 +17,7 @@ pub mod ffprobe;
 pub mod files;
 pub(crate) mod filters;
 mod inputs;
-mod live;
+pub mod live;
 pub mod loudness;
 pub mod passes;
 mod video_outputs;

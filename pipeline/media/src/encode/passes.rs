@@ -19,6 +19,8 @@ use crate::encode::files;
 use crate::encode::filters::timing;
 use crate::encode::loudness::Gain;
 use crate::model::function::{EntryPoint, Function, Interface};
+use crate::model::live_chunk::WallClock;
+use crate::model::renditions::Renditions;
 use crate::model::source::{Size, VideoTrack};
 use crate::model::task::VideoChunk;
 use crate::model::time::TimeBase;
@@ -44,13 +46,17 @@ pub struct FunctionStep {
     pub settings: RunnerSettings,
     /// The arguments of the ffmpeg that reads the frames of `transform` from its standard input.
     pub encoder: Option<Args>,
+    /// The file for the rows, if the function is no transform.
+    pub rows_file: Option<String>,
+    /// These ffmpegs decode the neighbours of a live chunk, before and after that of the pass.
+    pub earlier_decoders: Vec<Args>,
+    pub later_decoders: Vec<Args>,
 }
 
-/// The argument of `pipeline/python/functions/runner.py`.
+/// What `pipeline/python/functions/runner.py` needs to know about a task.
 #[derive(Serialize)]
 pub struct RunnerSettings {
-    /// The runner calls `rows` if this is set, and otherwise `transform`.
-    rows_file: Option<String>,
+    entry_point: EntryPoint,
     #[serde(flatten)]
     size: Size,
     time_base: TimeBase,
@@ -61,6 +67,45 @@ pub struct RunnerSettings {
     frames_after: u32,
     timeout_s: u32,
     memory_mb: u32,
+    /// Only a broadcast has this. It also goes on after an exception.
+    pub(super) wall_clock: Option<WallClock>,
+}
+
+impl FunctionStep {
+    /// Prepares the calls of the function with this index, for the frames within `called`.
+    pub(super) fn new(
+        renditions: &Renditions,
+        index: usize,
+        track: &VideoTrack,
+        called: Range<i64>,
+    ) -> Self {
+        let applied = &renditions.functions[index];
+        let Interface { frames_before, frames_after, timeout_s, memory_mb, .. } =
+            applied.function.interface;
+
+        let settings = RunnerSettings {
+            entry_point: applied.entry_point,
+            size: applied.size(track),
+            time_base: track.stream.time_base,
+            rate: track.timing.encoder_rate(),
+            interval_ticks: applied.interval_ticks(track),
+            called,
+            frames_before,
+            frames_after,
+            timeout_s,
+            memory_mb,
+            wall_clock: None,
+        };
+        Self {
+            name: applied.name.clone(),
+            function: applied.function.clone(),
+            settings,
+            encoder: None,
+            rows_file: (applied.entry_point == EntryPoint::Rows).then(|| files::rows_file(index)),
+            earlier_decoders: Vec::new(),
+            later_decoders: Vec::new(),
+        }
+    }
 }
 
 impl Commands<'_> {
@@ -98,30 +143,12 @@ impl Commands<'_> {
         let (Some(index), Some(track)) = (index, &self.source.video_track) else {
             return Pass { ffmpeg, function: None };
         };
-        let applied = &self.renditions.functions[index];
-        let Interface { frames_before, frames_after, timeout_s, memory_mb, .. } =
-            applied.function.interface;
-        let is_transform = applied.entry_point == EntryPoint::Transform;
-        let size = applied.size(track);
+        let called = timing::find_window(track, self.source.trim, chunk, index).called;
 
-        let settings = RunnerSettings {
-            rows_file: (!is_transform).then(|| files::rows_file(index)),
-            size,
-            time_base: track.stream.time_base,
-            rate: track.timing.encoder_rate(),
-            interval_ticks: applied.interval_ticks(track),
-            called: timing::find_window(track, self.source.trim, chunk, index).called,
-            frames_before,
-            frames_after,
-            timeout_s,
-            memory_mb,
-        };
-        let step = FunctionStep {
-            name: applied.name.clone(),
-            function: applied.function.clone(),
-            settings,
-            encoder: is_transform.then(|| self.encode_transformed(track, size, chunk)),
-        };
+        let mut step = FunctionStep::new(self.renditions, index, track, called);
+        if step.rows_file.is_none() {
+            step.encoder = Some(self.encode_transformed(track, step.settings.size, chunk));
+        }
         Pass { ffmpeg, function: Some(step) }
     }
 }

@@ -5,13 +5,16 @@ use num_rational::Rational64;
 use super::grid::COMMON_RATES;
 use super::recorder::NO_VIDEO;
 use crate::error::{BadVideo, bad};
-use crate::model::live_chunk::AUDIO_RATE;
-use crate::model::recipe::Recipe;
+use crate::model::edits::Edits;
+use crate::model::function::EntryPoint;
+use crate::model::live_chunk::{AUDIO_RATE, CLOCK, LiveChunk};
+use crate::model::recipe::{Codec, Kind, Recipe};
 use crate::model::renditions::{Package, Renditions};
 use crate::model::source::{AudioTrack, Label, Mix, Source, Timing, VideoTrack};
 use crate::model::time::to_f64;
+use crate::plan::cost::Cost;
 
-/// The name of the recipe of all broadcasts. No other recipe can have a space in its name.
+/// The recipe of a stream that names none. No other recipe can have a space in its name.
 pub const RECIPE: &str = "live stream";
 /// The name of the MP4 output. It repackages the highest HLS rendition, so it needs no encoder.
 pub const MP4: &str = "recording.mp4";
@@ -22,9 +25,75 @@ const NTSC_NUMERATORS: [i64; 3] = [24_000, 30_000, 60_000];
 /// This frame rate is assumed if the first recording has only one frame.
 const DEFAULT_RATE: i64 = 30;
 
-/// Returns the recipe of all broadcasts.
+/// Returns the recipe of a stream that names none.
 pub fn recipe() -> Recipe {
     Recipe::parse(RECIPE, RECIPE, RECIPE_YAML).expect("the recipe is valid")
+}
+
+/// Returns a recipe as a broadcast runs it. One that makes only rows also gets the usual ladder.
+///
+/// # Errors
+/// The recipe cannot run live. The reason begins in lower case, and has no full stop.
+pub fn adapt_recipe(mut own: Recipe) -> Result<Recipe, String> {
+    let refuse = |problem: &str| {
+        let allowed =
+            "a stream takes one `hls` output with H.264 and audio, `rows` and `transform`";
+        Err(format!("the recipe {} cannot run live, because {problem}; {allowed}", own.name))
+    };
+    if own.edits != Edits::default() {
+        return refuse("it has edits");
+    }
+
+    let mut has_ladder = false;
+    for output in &own.outputs {
+        let name = &output.name;
+        match &output.kind {
+            Kind::Rows { .. } => {}
+            Kind::Hls { .. } if has_ladder => return refuse(&format!("{name} is a second ladder")),
+            Kind::Hls { audio: None, .. } => return refuse(&format!("{name} is muted")),
+            Kind::Hls { videos, .. } if videos.iter().any(|video| video.codec != Codec::H264) => {
+                return refuse(&format!("{name} has AV1"));
+            }
+            Kind::Hls { .. } => has_ladder = true,
+            kind => return refuse(&format!("{name} is of the kind `{}`", kind.name())),
+        }
+    }
+
+    if !has_ladder {
+        own.outputs.extend(recipe().outputs);
+    }
+    Ok(own)
+}
+
+/// Returns how much video must follow a chunk before the functions with this entry point can run,
+/// or `None` if there are none.
+pub fn find_lookahead_s(
+    renditions: &Renditions,
+    track: &VideoTrack,
+    entry_point: EntryPoint,
+) -> Option<f64> {
+    let functions =
+        renditions.find_functions(entry_point).map(|index| &renditions.functions[index]);
+    let ticks = functions.map(|function| function.count_lookahead_ticks(track)).max()?;
+    Some(CLOCK.seconds(ticks))
+}
+
+/// Estimates the CPU time of a chunk's rows, or of its encoding with any transform.
+pub fn estimate_cost_s(
+    source: &Source,
+    renditions: &Renditions,
+    chunk: &LiveChunk,
+    entry_point: EntryPoint,
+) -> f64 {
+    let mut own = match entry_point {
+        EntryPoint::Rows => Renditions::default(),
+        EntryPoint::Transform => renditions.clone(),
+    };
+    own.functions.clone_from(&renditions.functions);
+    own.functions.retain(|function| function.entry_point == entry_point);
+
+    let excerpt = with_duration(source, chunk.video_s(), chunk.frame_count(), chunk.rate);
+    Cost::estimate(&excerpt, &own).total_s()
 }
 
 /// Plans the HLS ladder, and adds the output [`MP4`].
@@ -57,6 +126,7 @@ pub fn video_track(source: &Source) -> Result<&VideoTrack, BadVideo> {
 /// The recording has no video.
 pub fn describe_broadcast(first_recording: Source) -> Result<Source, BadVideo> {
     let mut video = video_track(&first_recording)?.clone();
+    video.stream.time_base = CLOCK;
     let rate = choose_nominal_rate(&video.timing);
     let frame_s = 1.0 / to_f64(rate);
     video.timing = Timing {
@@ -123,4 +193,36 @@ pub fn with_duration(
         timing.rate = timing.rate.max(highest_rate);
     }
     source
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_recipe_that_cannot_run_live_is_refused_with_the_reason() {
+        const HLS: &str = "{name: a.m3u8, kind: hls}";
+        const ROWS: &str = "{name: r.jsonl, kind: rows, function: own}";
+        let cases: [(&str, Result<&str, &str>); 7] = [
+            (&format!("[{HLS}, {ROWS}], transform: own"), Ok("a.m3u8 r.jsonl")),
+            (&format!("[{ROWS}]"), Ok("r.jsonl hls.m3u8")),
+            ("[{name: a.jpg, kind: poster}]", Err("a.jpg is of the kind `poster`")),
+            (&format!("[{HLS}, {{name: b.m3u8, kind: hls}}]"), Err("b.m3u8 is a second ladder")),
+            ("[{name: a.m3u8, kind: hls, mute: true}]", Err("a.m3u8 is muted")),
+            ("[{name: a.m3u8, kind: hls, video: {codec: av1}}]", Err("a.m3u8 has AV1")),
+            (&format!("[{HLS}], edits: {{loudness_lufs: -16}}"), Err("it has edits")),
+        ];
+        for (outputs, expected) in cases {
+            let yaml = format!("{{summary: s, outputs: {outputs}}}");
+            match (adapt_recipe(Recipe::parse("own", "own.yaml", &yaml).unwrap()), expected) {
+                (Ok(recipe), Ok(names)) => {
+                    let actual: Vec<_> =
+                        recipe.outputs.iter().map(|output| &*output.name).collect();
+                    assert_eq!(actual.join(" "), names);
+                }
+                (Err(reason), Err(words)) => assert!(reason.contains(words), "{reason}"),
+                (result, _) => panic!("{yaml}: {result:?}"),
+            }
+        }
+    }
 }

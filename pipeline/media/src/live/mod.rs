@@ -16,10 +16,11 @@ mod timeline;
 mod timeline_tests;
 
 pub use broadcast::{
-    MP4, RECIPE, describe_broadcast, plan_renditions, recipe, video_track, with_duration,
+    MP4, RECIPE, adapt_recipe, describe_broadcast, estimate_cost_s, find_lookahead_s,
+    plan_renditions, recipe, video_track, with_duration,
 };
 pub use recorder::{
     CODEC_ADVICE, Protocol, build_recorder_arguments, explain_log_line, is_first_of_run,
 };
 pub use recording::Recording;
-pub use timeline::{ChunkBatch, MAX_RECORDING_S, TARGET_DURATION_S, Timeline};
+pub use timeline::{Arrival, ChunkBatch, MAX_RECORDING_S, TARGET_DURATION_S, Timeline};

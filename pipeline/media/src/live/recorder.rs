@@ -17,7 +17,7 @@ pub enum Protocol {
 /// Builds the arguments with which ffmpeg remuxes its standard input into recordings. `run` numbers
 /// the ffmpeg processes of one connection, so that the names of all their files sort by time.
 pub fn build_recorder_arguments(protocol: Protocol, run: u64) -> Vec<String> {
-    // ffmpeg waits for all tracks a little longer than MediaMTX does.
+    // A track that begins later than `-analyzeduration` is not recorded.
     let demuxer = match protocol {
         Protocol::Rtmp => args!["-analyzeduration", "2500k", "-f", "live_flv"],
         Protocol::Srt => args!["-analyzeduration", "12M", "-scan_all_pmts", 0, "-f", "mpegts"],

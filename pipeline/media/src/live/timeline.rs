@@ -11,7 +11,7 @@ use super::mux::write_video;
 use super::recording::{Packet, Recording, first_time_s, last_time_s};
 use crate::container::mp4::coded_size;
 use crate::model::aac::OVERLAP_BEFORE;
-use crate::model::live_chunk::{CLOCK, LiveChunk, Totals, aac_frames_to_s};
+use crate::model::live_chunk::{CLOCK, LiveChunk, Totals, WallClock, aac_frames_to_s};
 use crate::model::losses::{Loss, Losses};
 use crate::model::source::{Size, VideoTrack};
 use crate::model::time::to_f64;
@@ -28,8 +28,8 @@ const MIN_CHUNK_S: f64 = 1.4;
 const MAX_PENDING_BYTES: usize = 16 << 20;
 
 /// A broadcast may last this much longer than its publishers were connected, because an encoder
-/// sends its buffer at once when it connects.
-const MAX_LEAD_S: f64 = 3.0;
+/// sends its buffer at once when it connects. ffmpeg has up to 5 s in it after probing a camera.
+const MAX_LEAD_S: f64 = 7.0;
 /// How fast the clock of a publisher may run. Sending 29.97 frames per second as 30 makes 1.001.
 const MAX_SPEED: f64 = 1.01;
 
@@ -38,8 +38,6 @@ const AUDIO_DELAY_S: f64 = 0.6;
 /// Audio and video never begin or end at the same instant. Audio that sticks out by no more than
 /// this is trimmed, and does not extend the video.
 const AUDIO_OVERHANG_S: f64 = 0.15;
-/// The video follows the clock of the audio once the two have drifted this far apart.
-const MAX_DRIFT_S: f64 = 0.01;
 /// The user gets a note if keyframes are further apart than this.
 const LONG_GOP_S: f64 = 4.5;
 
@@ -51,6 +49,15 @@ pub struct ChunkBatch {
     pub chunks: Vec<LiveChunk>,
     /// Sentences for the user about what is unusual in the stream.
     pub notes: Vec<String>,
+}
+
+/// When a recording has reached live ingest.
+#[derive(Clone, Copy, Debug)]
+pub struct Arrival {
+    /// When its publisher has connected.
+    pub connected_unix_s: f64,
+    /// When its last packet has arrived.
+    pub completed_unix_s: f64,
 }
 
 /// Where the chunks of a batch find their media in its input.
@@ -78,6 +85,12 @@ pub struct Timeline {
     earlier_connections_s: f64,
     /// How long the publisher has been connected, or `None` after it has disconnected.
     connected_s: Option<f64>,
+    /// When the last recording was complete.
+    arrived_unix_s: f64,
+    /// The wall-clock time that corresponds to 0 on the timeline, judging by the last recording.
+    origin_unix_s: f64,
+    /// No pending frame has arrived before this.
+    earliest_unix_s: f64,
 
     /// The content of the video's `stsd` box.
     description: Vec<u8>,
@@ -111,6 +124,9 @@ impl Timeline {
             shift_s: None,
             earlier_connections_s: CLOCK.seconds(end_tick),
             connected_s: Some(0.0),
+            arrived_unix_s: 0.0,
+            origin_unix_s: 0.0,
+            earliest_unix_s: 0.0,
             description: Vec::new(),
             pending: Vec::new(),
             previous_gop: Vec::new(),
@@ -139,20 +155,16 @@ impl Timeline {
 
     /// Adds a recording, and returns new chunks if enough video has accumulated.
     ///
-    /// `connected_s` says how long the publisher had been connected when the recording was
-    /// complete. Media that is far ahead of that is dropped, but late media is kept.
-    pub fn append(&mut self, mut recording: Recording, connected_s: f64) -> Option<ChunkBatch> {
-        if self.connected_s.is_none() {
-            self.totals.losses.add(Loss::Reconnects, 1);
-        }
-        self.connected_s = Some(connected_s);
-        let real_time_s = self.earlier_connections_s + connected_s * MAX_SPEED;
+    /// Media that is far ahead of its arrival is dropped, but late media is kept.
+    pub fn append(&mut self, mut recording: Recording, arrival: Arrival) -> Option<ChunkBatch> {
+        let real_time_s = self.follow_clock(arrival);
         let limit_s = (real_time_s + MAX_LEAD_S).min(self.duration_s() + MAX_RECORDING_S);
 
         self.shift_onto_timeline(&mut recording);
         if last_time_s(&recording.frames) > limit_s {
             self.remove_timestamp_jump(&mut recording);
         }
+        self.origin_unix_s = arrival.completed_unix_s - last_time_s(&recording.frames);
         self.count_track_losses(&recording);
         self.notes = write_notes(&recording, self.video_track.size);
 
@@ -175,6 +187,23 @@ impl Timeline {
         }
     }
 
+    /// Returns how much of the timeline the real time of all connections covers.
+    fn follow_clock(&mut self, arrival: Arrival) -> f64 {
+        if self.connected_s.is_none() {
+            self.totals.losses.add(Loss::Reconnects, 1);
+            // The time in between repays the last lead, because the publisher has a new buffer.
+            let absent_s = (arrival.connected_unix_s - self.arrived_unix_s).max(0.0);
+            self.earlier_connections_s =
+                self.duration_s().min(self.earlier_connections_s + absent_s);
+        }
+
+        let connected_s = (arrival.completed_unix_s - arrival.connected_unix_s).max(0.0);
+        self.connected_s = Some(connected_s);
+        self.earliest_unix_s = self.earliest_unix_s.max(arrival.connected_unix_s);
+        self.arrived_unix_s = arrival.completed_unix_s;
+        self.earlier_connections_s + connected_s * MAX_SPEED
+    }
+
     /// Marks a discontinuity before the next recording, and returns the pending video as chunks.
     pub fn interrupt(&mut self) -> Option<ChunkBatch> {
         self.flush(0.0)
@@ -192,7 +221,7 @@ impl Timeline {
             self.totals.losses.add(Loss::EndsAheadOfTime, 1);
         }
 
-        // A publisher gains no new lead by reconnecting, and cannot save up time.
+        // A publisher gains no new lead by reconnecting at once, and cannot save up time.
         self.earlier_connections_s =
             self.duration_s().min(self.earlier_connections_s + connected_s * MAX_SPEED);
         batch
@@ -266,9 +295,7 @@ impl Timeline {
         let allowed_s = aac_frames_to_s(self.end_audio_frame)..limit_s + AUDIO_OVERHANG_S;
         let placement = self.audio.add(&recording.audio_format, &recording.audio, allowed_s);
         self.totals.losses.add(Loss::MisplacedAudioMs, (placement.dropped_s * 1000.0) as u64);
-        if placement.drift_s.abs() > MAX_DRIFT_S {
-            self.shift_s = self.shift_s.map(|shift_s| shift_s + placement.drift_s);
-        }
+        self.shift_s = self.shift_s.map(|shift_s| shift_s + placement.correction_s);
 
         // A recording has the audio up to the decoding time of its last frame.
         let missing_s = recording.reorder_delay_s + AUDIO_DELAY_S / 2.0;
@@ -316,6 +343,7 @@ impl Timeline {
         self.previous_gop = frames[last_keyframe..].to_vec();
 
         let chunks = self.split_into_chunks(&grid, slot_count, &layout);
+        self.earliest_unix_s = self.arrived_unix_s;
         Some(ChunkBatch { input: [video, audio].concat(), chunks, notes: self.notes.clone() })
     }
 
@@ -363,6 +391,7 @@ impl Timeline {
         let chunk = LiveChunk {
             number: self.next_number,
             ticks: self.end_tick..end_tick,
+            wall_clock: WallClock::new(self.origin_unix_s, self.earliest_unix_s),
             rate: self.video_track.timing.rate,
             frames: 0..0,
             received_frames: 0,

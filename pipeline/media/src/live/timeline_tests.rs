@@ -2,7 +2,7 @@ use serde_json::json;
 
 use super::audio_format::AudioFormat;
 use super::recording::{Packet, Recording};
-use super::timeline::Timeline;
+use super::timeline::{Arrival, Timeline};
 use crate::container::InMemory;
 use crate::container::mp4::{Movie, wrap, write};
 use crate::model::live_chunk::{CLOCK, LiveChunk};
@@ -56,6 +56,11 @@ fn make_gop(start_s: f64, duration_s: f64) -> Recording {
     }
 }
 
+/// The publisher has connected at the time 0.
+fn arrive_at(completed_unix_s: f64) -> Arrival {
+    Arrival { connected_unix_s: 0.0, completed_unix_s }
+}
+
 fn take_last_chunk(mut timeline: Timeline) -> LiveChunk {
     timeline.end().pop().unwrap().chunks.remove(0)
 }
@@ -77,14 +82,14 @@ fn what_is_late_is_kept_and_what_is_far_ahead_is_counted() {
         ("real time", [0, 2, 4, 6], [2, 4, 6, 8], 200, &[]),
         ("a stall", [0, 2, 4, 6], [2, 9, 9, 9], 200, &[]),
         ("a pause", [0, 2, 9, 11], [2, 9, 11, 13], 325, &[]),
-        ("all at once", [0, 2, 4, 6], [0, 0, 0, 0], 50, &[(FramesAheadOfTime, 150)]),
-        ("a burst first", [0, 2, 4, 6], [0, 0, 2, 4], 150, &[(FramesAheadOfTime, 50)]),
+        ("all at once", [0, 2, 4, 6], [0, 0, 0, 0], 150, &[(FramesAheadOfTime, 50)]),
+        ("a relay's opening burst", [0, 2, 4, 6], [0, 0, 1, 3], 200, &[]),
         ("a jump", [0, 2, 600, 602], [2, 4, 6, 8], 200, &[(TimestampJumps, 1)]),
     ];
     for (name, starts_s, arrivals_s, frames, lost) in cases {
         let mut timeline = new_timeline(None);
         for (start_s, arrival_s) in starts_s.into_iter().zip(arrivals_s) {
-            timeline.append(make_gop(f64::from(start_s), 2.0), f64::from(arrival_s));
+            timeline.append(make_gop(f64::from(start_s), 2.0), arrive_at(arrival_s.into()));
         }
         let totals = take_last_chunk(timeline).totals;
         assert_eq!((totals.frames, totals.losses), (frames, make_losses(lost)), "{name}");
@@ -94,15 +99,15 @@ fn what_is_late_is_kept_and_what_is_far_ahead_is_counted() {
 #[test]
 fn a_reconnect_gains_no_lead_and_a_restart_keeps_the_counts() {
     let mut timeline = new_timeline(None);
-    for _ in 0..3 {
-        timeline.append(make_gop(0.0, 2.0), 0.1);
+    for _ in 0..5 {
+        timeline.append(make_gop(0.0, 2.0), arrive_at(0.1));
         timeline.disconnect();
     }
     let restarted = new_timeline(Some(&take_last_chunk(timeline)));
     let lost = [
         (Loss::FramesAheadOfTime, 100),
-        (Loss::EndsAheadOfTime, 3),
-        (Loss::Reconnects, 2),
+        (Loss::EndsAheadOfTime, 5),
+        (Loss::Reconnects, 4),
         (Loss::IngestFailures, 1),
     ];
     assert_eq!(take_last_chunk(restarted).totals.losses, make_losses(&lost));
@@ -137,7 +142,7 @@ fn what_a_recording_cannot_contribute_is_counted() {
         let mut recording = make_gop(0.0, 2.0);
         change(&mut recording);
         let mut timeline = new_timeline(None);
-        timeline.append(recording, 2.0);
+        timeline.append(recording, arrive_at(2.0));
         assert_eq!(take_last_chunk(timeline).totals.losses, make_losses(&[lost]));
     }
 }
@@ -148,12 +153,68 @@ fn the_video_follows_audio_whose_timestamps_drift() {
         let mut timeline = new_timeline(None);
         for number in 0..100 {
             let start_s = f64::from(number) * duration_s;
-            let batch = timeline.append(make_gop(start_s, duration_s), start_s + 2.0).unwrap();
+            let arrival = arrive_at(start_s + 2.0);
+            let batch = timeline.append(make_gop(start_s, duration_s), arrival).unwrap();
             let audio = &batch.input[batch.chunks[0].video_bytes as usize..];
             let audio = Movie::read(&mut InMemory(audio)).unwrap();
             assert!(audio.tracks[0].samples.iter().all(|packet| packet.duration == 960));
         }
         let totals = take_last_chunk(timeline).totals;
         assert_eq!((totals.frames, totals.losses), (5000, Losses::default()));
+    }
+}
+
+#[test]
+fn a_relay_that_was_away_may_begin_with_a_burst_again_and_chunks_know_the_time() {
+    let mut timeline = new_timeline(None);
+    let mut chunks = Vec::new();
+    for connected_unix_s in [100.0, 120.0, 140.0] {
+        for (start_s, connected_s) in [(0.0, 0.0), (2.0, 0.0), (4.0, 1.0), (6.0, 3.0), (8.0, 5.0)] {
+            let completed_unix_s = connected_unix_s + connected_s;
+            let arrival = Arrival { connected_unix_s, completed_unix_s };
+            chunks.extend(timeline.append(make_gop(start_s, 2.0), arrival).unwrap().chunks);
+        }
+        timeline.disconnect();
+    }
+
+    let date_ends = |chunk: &LiveChunk| {
+        let last_frame_s = chunk.start_s() + chunk.video_s() - 0.04;
+        [chunk.start_s(), last_frame_s].map(|time_s| chunk.wall_clock.to_unix_ms(time_s))
+    };
+    let times_ms: Vec<_> = chunks.iter().flat_map(date_ends).collect();
+    assert!(times_ms.is_sorted(), "{times_ms:?}");
+
+    let last = chunks.last().unwrap();
+    assert_eq!((last.start_s(), date_ends(last)), (28.0, [143_040, 145_000]));
+    assert_eq!(last.totals.frames, 750);
+    assert_eq!(last.totals.losses, make_losses(&[(Loss::Reconnects, 2)]));
+}
+
+#[test]
+fn missing_audio_packets_leave_the_video_alone_but_jitter_leaves_no_gap() {
+    type Change = fn(&mut Vec<Packet>);
+    let cases: [(_, Change, _); 3] = [
+        ("one a second", |audio| audio.retain(|packet| packet.time_s % 1.0 < 0.97), true),
+        ("the first of each recording", |audio| drop(audio.remove(0)), true),
+        ("jitter", |audio| audio.iter_mut().step_by(3).for_each(|late| late.time_s += 0.02), false),
+    ];
+    for (name, change, has_gaps) in cases {
+        let mut timeline = new_timeline(None);
+        let mut has_long_packet = false;
+        for number in 0..8 {
+            let start_s = f64::from(2 * number);
+            let mut recording = make_gop(start_s, 2.0);
+            change(&mut recording.audio);
+
+            let batch = timeline.append(recording, arrive_at(start_s + 2.0)).unwrap();
+            let audio = &batch.input[batch.chunks[0].video_bytes as usize..];
+            let audio = Movie::read(&mut InMemory(audio)).unwrap();
+            has_long_packet |= audio.tracks[0].samples.iter().any(|packet| packet.duration > 960);
+        }
+        assert_eq!(
+            (take_last_chunk(timeline).totals.frames, has_long_packet),
+            (400, has_gaps),
+            "{name}"
+        );
     }
 }

@@ -7,6 +7,7 @@ use num_rational::Rational64;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::model::live_chunk::{CLOCK, Surroundings};
 use crate::model::source::{Size, VideoTrack, round_to_even};
 use crate::model::time::to_f64;
 
@@ -47,7 +48,8 @@ pub struct Interface {
 }
 
 /// Which of its two Python functions is called.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
 pub enum EntryPoint {
     Rows,
     Transform,
@@ -82,6 +84,45 @@ impl AppliedFunction {
         };
         (Rational64::new(every_ms.into(), 1000) / track.stream.time_base.0).max(Rational64::ONE)
     }
+
+    /// Returns what the function sees of a broadcast in the task of one chunk.
+    pub(crate) fn find_live_window(&self, track: &VideoTrack, around: &Surroundings<'_>) -> Window {
+        let ticks = &around.chunk.ticks;
+        let interval = self.interval_ticks(track);
+        let find_interval = |tick: i64| (Rational64::from(tick) / interval).floor();
+
+        // The interval of the previous chunk's last frame has had its call.
+        let first_free_tick = around.previous.as_ref().map_or(0, |previous| {
+            ((find_interval(previous.last_frame_tick()) + 1) * interval).ceil().to_integer()
+        });
+        let called = first_free_tick.max(ticks.start)..ticks.end;
+
+        let mut decoded = called.start..called.end + self.count_lookahead_ticks(track);
+        let frames_before = i64::from(self.function.interface.frames_before);
+        if frames_before > 0 {
+            let earliest = called.start - frames_before * self.count_step_ticks(track);
+            decoded.start = (find_interval(earliest) * interval).ceil().to_integer();
+        }
+        Window { called, decoded }
+    }
+
+    /// Returns how much of a broadcast must follow a chunk, so that it has all later neighbours.
+    pub(crate) fn count_lookahead_ticks(&self, track: &VideoTrack) -> i64 {
+        match i64::from(self.function.interface.frames_after) {
+            0 => 0,
+            frames => frames * self.count_step_ticks(track) + count_frame_ticks(track),
+        }
+    }
+
+    /// Returns the longest usual distance between two frames that the function gets of a broadcast.
+    fn count_step_ticks(&self, track: &VideoTrack) -> i64 {
+        self.interval_ticks(track).ceil().to_integer().max(count_frame_ticks(track))
+    }
+}
+
+/// No frame of a broadcast lasts longer, even with the rounding at the end of a chunk.
+fn count_frame_ticks(track: &VideoTrack) -> i64 {
+    CLOCK.ticks(1.0 / to_f64(track.timing.rate)) + 1
 }
 
 /// The part of the timeline that a function sees in one task, in ticks of the source.

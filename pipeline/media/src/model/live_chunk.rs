@@ -7,12 +7,36 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::aac::{AAC_FRAME, OVERLAP_AFTER, OVERLAP_BEFORE};
 use crate::model::losses::Losses;
-use crate::model::time::TimeBase;
+use crate::model::time::{TimeBase, to_f64};
 
 /// The output sample rate of every broadcast, in Hz.
 pub const AUDIO_RATE: i64 = 48_000;
 /// The time base of a broadcast's timeline, as of every output with a variable frame rate.
 pub(crate) const CLOCK: TimeBase = TimeBase(Rational64::new_raw(1, 90_000));
+
+/// Says when the frames of a chunk have arrived, in Unix time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WallClock {
+    /// The time that corresponds to 0 on the timeline, if the frames have arrived in real time.
+    origin_ms: i64,
+    /// No frame has arrived before this, so the time does not run backwards in a burst.
+    earliest_ms: i64,
+}
+
+impl WallClock {
+    pub(crate) fn new(origin_s: f64, earliest_s: f64) -> Self {
+        Self { origin_ms: to_ms(origin_s), earliest_ms: to_ms(earliest_s) }
+    }
+
+    /// Converts a time on the timeline, as `describe_time` in a function's runner does.
+    pub(crate) fn to_unix_ms(self, time_s: f64) -> i64 {
+        self.earliest_ms.max(self.origin_ms + to_ms(time_s))
+    }
+}
+
+fn to_ms(seconds: f64) -> i64 {
+    (seconds * 1000.0).round() as i64
+}
 
 /// An interval of a broadcast that becomes one segment of each rendition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,6 +46,8 @@ pub struct LiveChunk {
     /// The interval of its video on the timeline, at 90 kHz. It is empty in the last chunk, which
     /// only has the rest of the audio.
     pub ticks: Range<i64>,
+    #[serde(default)]
+    pub wall_clock: WallClock,
     /// The frame rate, which can differ from chunk to chunk.
     pub rate: Rational64,
     /// The numbers that its frames have when its input is played at `rate`.
@@ -47,12 +73,23 @@ impl LiveChunk {
         format!("live-{number}")
     }
 
+    /// Names the task that makes the rows of a chunk.
+    pub fn rows_task_name(number: u64) -> String {
+        format!("rows-{number}")
+    }
+
     pub fn frame_count(&self) -> u64 {
         self.frames.end - self.frames.start
     }
 
     pub fn start_s(&self) -> f64 {
         CLOCK.seconds(self.ticks.start)
+    }
+
+    /// Returns the time of its last frame on the timeline.
+    pub(crate) fn last_frame_tick(&self) -> i64 {
+        let earlier_frames = self.frame_count().saturating_sub(1);
+        self.ticks.start + CLOCK.ticks(earlier_frames as f64 / to_f64(self.rate))
     }
 
     /// Returns the duration of the chunk's video.
@@ -69,6 +106,16 @@ impl LiveChunk {
     pub(crate) fn audio_frames_with_overlap(&self) -> Range<i64> {
         (self.audio_frames.start - OVERLAP_BEFORE).max(0)..self.audio_frames.end + OVERLAP_AFTER
     }
+}
+
+/// A live chunk, with the chunks that a function needs to see around it.
+#[derive(Clone, Debug)]
+pub struct Surroundings<'a> {
+    pub chunk: &'a LiveChunk,
+    /// This decides whether the chunk's first frame begins an interval of `EVERY_S`.
+    pub previous: Option<LiveChunk>,
+    /// The other chunks whose video is at hand, in the order of the timeline.
+    pub neighbours: Vec<LiveChunk>,
 }
 
 /// The running totals of a broadcast, up to the end of a chunk.

@@ -228,13 +228,13 @@ impl Renditions {
     }
 
     /// Iterates over the indexes of the functions with this entry point.
-    pub(crate) fn find_functions(&self, entry_point: EntryPoint) -> impl Iterator<Item = usize> {
+    pub fn find_functions(&self, entry_point: EntryPoint) -> impl Iterator<Item = usize> {
         (0..self.functions.len())
             .filter(move |index| self.functions[*index].entry_point == entry_point)
     }
 
     /// Returns the index of the function that transforms the frames.
-    pub(crate) fn transform(&self) -> Option<usize> {
+    pub fn transform(&self) -> Option<usize> {
         self.find_functions(EntryPoint::Transform).next()
     }
 

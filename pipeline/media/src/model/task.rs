@@ -40,6 +40,8 @@ pub enum Work {
     Gain { pass: usize },
     /// Encodes one segment of a broadcast. `sha256` is the hash of the chunk's input.
     Live { chunk: LiveChunk, sha256: String },
+    /// Calls the `rows` of all functions for the segment of a broadcast with this number.
+    LiveRows { number: u64 },
     /// Encodes everything with one ffmpeg, which reads the file from start to end.
     Unchunked,
     /// Writes the small output files, and plans the parts of the large ones.
@@ -178,7 +180,7 @@ pub struct Extent {
 
 impl Extent {
     /// Creates an extent that covers the entire artifact.
-    pub(crate) fn from_artifact(artifact: &str, artifact_bytes: u64) -> Self {
+    pub fn from_artifact(artifact: &str, artifact_bytes: u64) -> Self {
         Self { artifact: artifact.to_owned(), artifact_bytes, bytes: 0..artifact_bytes }
     }
 }

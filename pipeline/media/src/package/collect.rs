@@ -28,7 +28,7 @@ use crate::package::tracks::create_track;
 /// This is far more than any subtitles need, and enough for the loudness values of two days.
 const MAX_TEXT_BYTES: u64 = 128 << 20;
 /// Artifacts are read into memory, so the rows of one task must not be larger.
-const MAX_ROWS_BYTES: u64 = 256_000_000;
+pub const MAX_ROWS_BYTES: u64 = 256_000_000;
 /// A packet this soon after the probed start of its track counts as the track's first.
 const TRACK_START_TOLERANCE_S: f64 = 0.1;
 
@@ -55,8 +55,8 @@ pub type Collected = Result<(Report, Vec<Artifact>), MediaError>;
 
 /// Collects the results of one run of ffmpeg.
 ///
-/// Each `collect_*` method belongs to the `encode_*` method of the same name in
-/// [`crate::encode::command::Commands`], and fails if a file is unreadable or incomplete.
+/// Each `collect_*` method belongs to the commands of the same name in [`crate::encode`], and fails
+/// if a file is unreadable or incomplete.
 pub struct Collector<'a> {
     source: &'a Source,
     renditions: &'a Renditions,
@@ -404,14 +404,20 @@ impl<'a> Collector<'a> {
 }
 
 /// Puts `attempt_id` into the names of the artifacts that a report lists, so that no other attempt
-/// can replace them. The preview's playlists exist already, so its segment also keeps its name.
+/// can replace them. The playlists of a preview or a broadcast cannot know these names, so their
+/// segments are also stored under the old ones.
 pub fn rename_for_attempt(
     renditions: &Renditions,
     report: &mut Report,
     artifacts: &mut Vec<Artifact>,
     attempt_id: &str,
 ) {
-    let preview_segment = find_preview_segment(renditions, report, artifacts).cloned();
+    let is_live = report.source.is_none() && report.boundaries.is_none();
+    let listed_in_playlists = if is_live {
+        artifacts.clone()
+    } else {
+        Vec::from_iter(find_preview_segment(renditions, report, artifacts).cloned())
+    };
     let rename = |name: &mut String| *name = format!("{attempt_id}-{name}");
 
     let segments = report.encoded.iter_mut().flat_map(|encoded| &mut encoded.segments);
@@ -428,7 +434,7 @@ pub fn rename_for_attempt(
     for artifact in artifacts.iter_mut().filter(|artifact| old_names.contains(&artifact.name)) {
         rename(&mut artifact.name);
     }
-    artifacts.extend(preview_segment);
+    artifacts.extend(listed_in_playlists.into_iter().filter(|copy| old_names.contains(&copy.name)));
 }
 
 fn find_preview_segment<'a>(

@@ -34,6 +34,9 @@ pub struct Report {
     /// The rows of each function that has yielded any, by its index.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub rows: BTreeMap<usize, Extent>,
+    /// Why a live chunk has black frames or a gap in its rows, as a sentence for the user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub function_failure: Option<String>,
 }
 
 /// The first frame of a video chunk, and the first frame after it.

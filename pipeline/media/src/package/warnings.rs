@@ -43,10 +43,24 @@ pub(super) fn list_warnings(
     }
     warnings.extend(losses.explain());
 
+    let (rows_reports, video_reports): (Vec<_>, Vec<_>) =
+        reports.iter().partition(|report| report.encoded.is_empty());
+    warnings.extend(sum_up_function_failures(&video_reports, "Frames are black"));
+    warnings.extend(sum_up_function_failures(&rows_reports, "The rows have a `vp_gap`"));
+
     for message in check_loudness(renditions, reports) {
         warnings.push(Warning::new(WarningCode::LoudnessMissed, message));
     }
     warnings
+}
+
+fn sum_up_function_failures(reports: &[&Report], consequence: &str) -> Option<Warning> {
+    let reasons: Vec<_> = reports.iter().flat_map(|report| &report.function_failure).collect();
+    let first_reason = reasons.first()?;
+    let failed = reasons.len();
+    let total = reports.len();
+    let message = format!("{first_reason} {consequence} in {failed} of {total} segments.");
+    Some(Warning::new(WarningCode::FunctionFailed, message))
 }
 
 /// Returns whether a finding about the source makes a difference to the outputs.

@@ -12,13 +12,15 @@ use std::fs;
 
 use insta::assert_snapshot;
 use serde_json::json;
-use vp_media::encode::command::{self, Commands, LiveInputs};
+use vp_media::encode::command::{self, Commands};
 use vp_media::encode::ffprobe::{show_header, show_packets};
+use vp_media::encode::live::{LiveCommands, LiveInputs};
 use vp_media::encode::loudness::Gain;
 use vp_media::live;
 use vp_media::model::edits::Edits;
 use vp_media::model::function::{Function, Interface};
 use vp_media::model::limits::Limits;
+use vp_media::model::live_chunk::Surroundings;
 use vp_media::model::recipe::Recipe;
 use vp_media::model::renditions::Renditions;
 use vp_media::model::source::Source;
@@ -306,11 +308,14 @@ fn live_playlist_and_command() {
 
     let video_track = source.video_track.as_ref().unwrap();
     let recording = live::Recording::parse(include_bytes!("inputs/live.mp4")).unwrap();
-    let batch = live::Timeline::new(video_track, None).append(recording, 2.0).unwrap();
+    let arrival = live::Arrival { connected_unix_s: 0.0, completed_unix_s: 2.0 };
+    let batch = live::Timeline::new(video_track, None).append(recording, arrival).unwrap();
 
     let commands =
         Commands { source: &source, renditions: &renditions, limits: &Limits::default() };
     let inputs = LiveInputs { has_video: true, has_audio: true };
-    let arguments = commands.encode_live_chunk(video_track, &batch.chunks[0], 0, inputs);
-    assert_snapshot!("live-command", render_command("live", &arguments));
+    let around = Surroundings { chunk: &batch.chunks[0], previous: None, neighbours: Vec::new() };
+    let commands = LiveCommands { job: commands, track: video_track, around: &around };
+    let passes = commands.list_passes(0, inputs);
+    assert_snapshot!("live-command", render_command("live", &passes[0].ffmpeg));
 }

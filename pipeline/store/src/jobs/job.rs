@@ -84,6 +84,8 @@ pub struct Job {
     pub chunks_total: Option<u64>,
     /// The progress of an unchunked job, or of a job's captions, from 0 to 1.
     pub progress: Option<f64>,
+    /// How many seconds of a running broadcast have no rows yet.
+    pub rows_lag_s: Option<f64>,
     pub cancel_requested: bool,
     pub reason: Option<String>,
     pub reason_code: Option<ReasonCode>,
@@ -151,6 +153,7 @@ impl Job {
         self.failed_attempts = result.failed_attempts;
         self.cpu_s = result.cpu_s;
         self.progress = result.progress;
+        self.rows_lag_s = result.live.and_then(|live| live.rows).map(|rows| rows.lag_s);
         self.outputs = result.outputs;
         // The record has one character for each chunk, which is `1` once the chunk is done.
         self.chunks_total = result.chunks.as_ref().map(|flags| flags.len() as u64);

@@ -9,10 +9,12 @@ mod closing;
 mod job;
 mod reading;
 pub mod restart;
+mod rows;
 mod submission;
 
 pub use self::actions::{cancel, delete, retry};
 pub use self::closing::{close_if_final, refuse};
 pub use self::job::{Job, JobState};
 pub use self::reading::{find_by_prefix, list, list_open, read};
+pub use self::rows::{RowsPage, RowsReader};
 pub use self::submission::{NewUpload, create_key, identify, identify_event, submit};

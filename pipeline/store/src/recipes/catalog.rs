@@ -9,7 +9,8 @@ use std::fmt;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use vp_jobs::recipe::{Function, InvalidRecipe, Kind, RecipeError, RecipeSource};
+use vp_jobs::recipe::{Function, InvalidRecipe, Kind, Recipe, RecipeError, RecipeSource};
+use vp_media::live::adapt_recipe;
 
 use crate::error::Error;
 
@@ -36,6 +37,9 @@ pub struct CatalogEntry {
     pub name: String,
     pub summary: String,
     pub has_captions: bool,
+    /// Why a stream cannot name the recipe, if that is so.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub live_refusal: Option<String>,
     /// The SHA-256 under which the recipe's source is stored.
     pub version: String,
     /// The names of the recipe's functions.
@@ -68,7 +72,10 @@ impl CatalogEntry {
             recipe.outputs.iter().any(|output| matches!(output.kind, Kind::Captions { .. }));
         let version = source.version();
         let functions = source.functions.keys().cloned().collect();
-        Ok(Self { name: recipe.name, summary: recipe.summary, has_captions, version, functions })
+        let live_refusal = adapt_recipe(recipe.clone()).err();
+
+        let Recipe { name, summary, .. } = recipe;
+        Ok(Self { name, summary, has_captions, live_refusal, version, functions })
     }
 }
 

@@ -27,6 +27,10 @@ pub const REVOKED: &str =
 pub struct StreamOptions {
     /// Name of the stream, which its recordings also get
     pub name: String,
+    /// Recipe of its broadcasts, which may have an HLS ladder, rows and a transform
+    #[arg(short, long, value_name = "NAME")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recipe: Option<String>,
 }
 
 /// An address to which a user can publish.
@@ -218,6 +222,11 @@ impl ClusterStore {
     ) -> Result<StreamWithKey, Error> {
         check_name(owner)?;
         options.name = parse_name(&options.name)?;
+        if let Some(recipe) = &options.recipe
+            && let Some(reason) = self.find_current(recipe).await?.live_refusal
+        {
+            return Err(Error::Invalid(reason));
+        }
 
         let id = generate_secret()[..ID_DIGITS].to_owned();
         let stream = Stream { options, created_unix_ms: unix_ms(), ..Stream::default() };
@@ -237,7 +246,7 @@ impl ClusterStore {
         let Some(ingest) = self.read::<LiveIngest>(keys::LIVE_INGEST).await? else {
             return Err(Error::refused(
                 "this cluster takes no live streams",
-                "on AWS, set `live: true` in config.yaml; a local region needs conda-forge",
+                "set `live: true` in config.yaml, or add the role `live` to a local region's spec",
             ));
         };
         let user = self.read_user(&path.owner).await?.unwrap_or_default();

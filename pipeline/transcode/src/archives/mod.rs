@@ -9,4 +9,5 @@ mod unpack;
 pub use self::pack::{
     DEFAULT_SPEECH_MODEL, PackError, PackedFunction, SpeechArchives, pack_function, pack_speech,
 };
-pub use self::unpack::{Environment, find_user_cache};
+pub use self::unpack::find_user_cache;
+pub use crate::environment::Environment;

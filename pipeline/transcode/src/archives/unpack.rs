@@ -6,8 +6,7 @@ use std::fs::{self, File, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
-use std::time::SystemTime;
-use std::{env, io, process};
+use std::{env, io};
 
 use tokio::process::Command;
 use tokio::task::spawn_blocking;
@@ -17,6 +16,7 @@ use vp_media::model::function::Function;
 use vp_sandbox::ReadOnly;
 
 use crate::activity::wait_for_hang;
+use crate::environment::{Entry, Environment};
 use crate::failure::Failure;
 use crate::tools::PYTHON;
 use crate::transcoder::Transcoder;
@@ -26,47 +26,10 @@ const KEPT_ENTRIES: usize = 12;
 /// An entry has this name while it is written or deleted, so that no task finds half of one.
 const STAGING: &str = "staging";
 
-/// Unpacked packages and files, which stay in the cache at least until this is dropped.
-pub struct Environment {
-    cache: ReadOnly,
-    packages: Entry,
-    files: Entry,
-}
-
-/// A directory of the cache, with a shared lock that keeps it from being evicted.
-struct Entry {
-    sha256: String,
-    _lock: File,
-}
-
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Content {
     Packages,
     Files,
-}
-
-impl Environment {
-    /// Builds a command that runs the text `script` in the sandbox, working in `directory`.
-    ///
-    /// # Errors
-    /// Python is missing, or the kernel cannot confine it.
-    pub fn build_command(
-        &self,
-        directory: &Path,
-        script: &str,
-    ) -> anyhow::Result<process::Command> {
-        let mut python = vp_sandbox::command_reading(PYTHON, directory, &self.cache)?;
-        python.env("PYTHONPATH", self.cache.path().join(&self.packages.sha256));
-        python.env("OMP_NUM_THREADS", "1");
-        // `-S` hides the system's packages, and `-B` keeps Python from writing compiled files.
-        python.args(["-S", "-B", "-c", script]);
-        Ok(python)
-    }
-
-    /// Where the sandboxed Python finds the function's directory, or the speech model.
-    pub fn files_path(&self) -> PathBuf {
-        self.cache.path().join(&self.files.sha256)
-    }
 }
 
 /// Returns a cache that outlasts one local run, unless the user has no home directory.
@@ -150,18 +113,6 @@ impl Transcoder {
         }
         fs::rename(staging, directory)?;
         Ok(Some(Entry::open(&self.cache, sha256)?))
-    }
-}
-
-impl Entry {
-    /// Also marks the entry as recently used.
-    fn open(cache: &Path, sha256: &str) -> io::Result<Self> {
-        let directory = File::open(cache.join(sha256))?;
-        directory.lock_shared()?;
-        // It may have been evicted while this waited for the lock.
-        cache.join(sha256).metadata()?;
-        directory.set_modified(SystemTime::now())?;
-        Ok(Self { sha256: sha256.to_owned(), _lock: directory })
     }
 }
 

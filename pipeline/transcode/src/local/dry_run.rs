@@ -84,7 +84,8 @@ fn list_ffmpeg_runs(commands: &Commands<'_>, work: &Work, file: &str) -> Vec<Vec
         | Work::Complete
         | Work::Deliver
         | Work::Captions(_)
-        | Work::Live { .. } => {}
+        | Work::Live { .. }
+        | Work::LiveRows { .. } => {}
     }
     runs
 }

@@ -25,6 +25,7 @@ use crate::archives::{PackedFunction, SpeechArchives};
 use crate::failure::Failure;
 use crate::ffprobe::LocalFfprobe;
 use crate::planning::{Job, Settings};
+use crate::runner::IdleRunners;
 use crate::transcoder::Transcoder;
 
 const OWNER: &str = keys::SHARED;
@@ -69,14 +70,16 @@ impl Runner {
     pub fn new(directory: &Path, observer: impl Fn(Event<'_>) + 'static) -> Self {
         let store = Arc::new(DirectoryStore::new(directory));
         let transcoder = Transcoder::new(store.clone());
+        let cores = thread::available_parallelism().unwrap_or(NonZeroUsize::MIN);
         Self {
             transcoder: Transcoder {
                 progress_interval: PROGRESS_INTERVAL,
                 cache: directory.join("cache"),
+                idle_runners: IdleRunners::new(cores.get()),
                 ..transcoder
             },
             store,
-            cores: thread::available_parallelism().unwrap_or(NonZeroUsize::MIN),
+            cores,
             observer: Box::new(observer),
         }
     }

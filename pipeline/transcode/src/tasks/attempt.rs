@@ -18,7 +18,7 @@ use vp_media::encode::command::Commands;
 use vp_media::encode::files::{INPUT, WATERMARK};
 use vp_media::model::renditions::Renditions;
 use vp_media::model::source::Source;
-use vp_media::model::task::{Extent, Input};
+use vp_media::model::task::{Extent, Input, Work};
 use vp_media::package::collect::{Artifact, Collector, rename_for_attempt};
 use vp_media::package::file::File;
 use vp_media::package::report::Report;
@@ -53,6 +53,7 @@ impl<'a> Attempt<'a> {
         let Request { plan, task, nice, dropped_renditions, needs_all_tracks } = request;
         let mut tools = Tools::new(plan.spec.limits)?;
         tools.nice = *nice;
+        let is_reduced = *dropped_renditions > 0 && matches!(task.work, Work::Live { .. });
 
         Ok(Self {
             transcoder,
@@ -60,7 +61,7 @@ impl<'a> Attempt<'a> {
             plan,
             job: &plan.job,
             // A report under the task's name would claim that a live segment has all renditions.
-            name: if *dropped_renditions > 0 { "reduced" } else { &task.name },
+            name: if is_reduced { "reduced" } else { &task.name },
             tools,
             upload_bytes: Cell::new(0),
             needs_all_tracks: *needs_all_tracks,

@@ -201,7 +201,7 @@ async fn run_passes(
     let mut exit = Exit::default();
     for Pass { ffmpeg, function } in passes {
         exit = match &function {
-            Some(step) => Box::pin(function::run_pass(attempt, ffmpeg, step, position)).await?,
+            Some(step) => Box::pin(function::run_pass(attempt, &ffmpeg, step, position)).await?.0,
             None => attempt.tools.run_ffmpeg_unchecked(ffmpeg, position).await?,
         };
         if exit.check().is_err() {

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
-use vp_jobs::tasks::Task;
-use vp_jobs::{hash, keys};
-use vp_media::encode::command::LiveInputs;
+use vp_jobs::keys;
+use vp_jobs::tasks::{Outcome, Request, Task};
 use vp_media::encode::files::{AUDIO_INPUT, INPUT};
+use vp_media::encode::live::{LiveCommands, LiveInputs};
 use vp_media::live;
+use vp_media::model::function::EntryPoint;
 use vp_media::model::live_chunk::{LiveChunk, Totals};
 use vp_media::model::losses::{Loss, Losses};
 use vp_media::model::renditions::Renditions;
@@ -19,31 +19,36 @@ use vp_media::package::hls::{LIVE, LIVE_PREFIX, write_live_master};
 use vp_media::package::report::Report;
 
 use super::attempt::Attempt;
+use super::function::{self, FunctionFailure};
+use super::live_input::{fetch_surroundings, read_input};
 use crate::failure::Failure;
 use crate::live::is_end_marker;
 use crate::store::CONCURRENT_REQUESTS;
 
-/// Joins the blocks with a chunk's input. Returns `None` if one is missing or has wrong content.
-pub async fn read_input(
-    attempt: &Attempt<'_>,
-    blocks: &[u64],
-    sha256: &str,
-) -> Result<Option<Vec<u8>>, Failure> {
-    let read =
-        async |block: &u64| attempt.store.get(&keys::block(attempt.job, &block.to_string())).await;
-    let contents = try_join_all(blocks.iter().map(read)).await?;
-    let input = contents.into_iter().flatten().collect::<Vec<_>>().concat();
-    Ok((hash::digest(&input) == sha256).then_some(input))
+/// What the passes of a chunk have made.
+struct Encoded {
+    report: Report,
+    artifacts: Vec<Artifact>,
+    /// Why some or all frames are black.
+    function_failure: Option<FunctionFailure>,
 }
 
 /// Encodes one segment. Lost or damaged input must not fail the broadcast, so black frames or
 /// silence take its place.
 pub async fn encode_chunk(
     attempt: &Attempt<'_>,
+    request: &Request,
     chunk: &LiveChunk,
-    input: Option<Vec<u8>>,
-    dropped_renditions: usize,
-) -> Result<(), Failure> {
+    sha256: &str,
+) -> Result<Outcome, Failure> {
+    // The task's blocks can include those of later segments, which its transform waits for.
+    let own_blocks = match attempt.plan.spec.recipe.transform {
+        Some(_) if !request.task.blocks.is_empty() => {
+            attempt.transcoder.read_segment(attempt.job, chunk.number).await?.task.blocks
+        }
+        _ => request.task.blocks.clone(),
+    };
+    let input = read_input(attempt, &own_blocks, sha256).await?;
     let (video, audio) = input
         .as_ref()
         .and_then(|input| input.split_at_checked(chunk.video_bytes as usize))
@@ -51,32 +56,41 @@ pub async fn encode_chunk(
     fs::write(attempt.tools.scratch.path(INPUT), video)?;
     fs::write(attempt.tools.scratch.path(AUDIO_INPUT), audio)?;
 
+    let source = attempt.source()?;
+    let renditions = live::plan_renditions(&attempt.plan.spec.recipe, source)?;
+    let around = fetch_surroundings(attempt, &renditions, chunk, EntryPoint::Transform).await?;
+    let job = attempt.commands(source, &renditions);
+    let commands = LiveCommands { job, track: live::video_track(source)?, around: &around };
+    let encode = |inputs| encode_or_blacken(attempt, &commands, request.dropped_renditions, inputs);
+
     let available = LiveInputs { has_video: !video.is_empty(), has_audio: !audio.is_empty() };
-    let mut result = encode_inputs(attempt, chunk, dropped_renditions, available).await;
+    let mut result = Box::pin(encode(available)).await;
     let mut has_lost_input = input.is_none();
     for inputs in list_fallbacks(available) {
         if matches!(result, Err(Failure::Bad(_) | Failure::Crashed(_))) && attempt.try_degrade() {
-            result = encode_inputs(attempt, chunk, dropped_renditions, inputs).await;
+            result = Box::pin(encode(inputs)).await;
             has_lost_input = true;
         }
     }
 
-    let (mut report, artifacts) = result?;
+    let Encoded { mut report, artifacts, function_failure } = result?;
+    report.function_failure = function_failure.as_ref().map(|failure| failure.reason.clone());
     if has_lost_input {
         report.losses = Losses::default();
         report.losses.add(Loss::EmptySegments, 1);
     }
-    if report.has_closed_captions {
-        declare_closed_captions(attempt).await?;
-    }
-    attempt.store_results(&report, &artifacts).await
-}
 
-/// Replaces the master playlist, which was written before any frame was decoded.
-async fn declare_closed_captions(attempt: &Attempt<'_>) -> Result<(), Failure> {
-    let renditions = live::plan_renditions(&attempt.plan.spec.recipe, attempt.source()?)?;
-    let master = write_live_master(&renditions, true);
-    attempt.store.write(&keys::artifact(attempt.job, LIVE), master).await
+    if renditions.transform().is_some() {
+        attempt.store_video_results(&renditions, report, artifacts).await?;
+    } else {
+        if report.has_closed_captions {
+            // The master playlist was written before any frame was decoded.
+            let master = write_live_master(&renditions, true);
+            attempt.store.write(&keys::artifact(attempt.job, LIVE), master).await?;
+        }
+        attempt.store_results(&report, &artifacts).await?;
+    }
+    Ok(function_failure.map(FunctionFailure::into_outcome).unwrap_or_default())
 }
 
 /// Lists the ways to leave out some of the available inputs, the best one first.
@@ -91,34 +105,56 @@ fn list_fallbacks(available: LiveInputs) -> Vec<LiveInputs> {
     }
 }
 
-async fn encode_inputs(
+/// If the transform cannot go on, the segment is encoded without opening its video, so that no
+/// unprocessed frame can get out.
+async fn encode_or_blacken(
     attempt: &Attempt<'_>,
-    chunk: &LiveChunk,
+    commands: &LiveCommands<'_>,
     dropped_renditions: usize,
     inputs: LiveInputs,
-) -> Result<(Report, Vec<Artifact>), Failure> {
-    let source = attempt.source()?;
-    let renditions = live::plan_renditions(&attempt.plan.spec.recipe, source)?;
-    let track = live::video_track(source)?;
+) -> Result<Encoded, Failure> {
+    let result = encode_inputs(attempt, commands, dropped_renditions, inputs).await;
+    let Err(Failure::Function { reason, traceback }) = result else { return result };
 
-    let commands = attempt.commands(source, &renditions);
-    let arguments = commands.encode_live_chunk(track, chunk, dropped_renditions, inputs);
-    let exit = attempt.tools.run_ffmpeg(arguments).await?;
+    let only_audio = LiveInputs { has_video: false, ..inputs };
+    let mut black = encode_inputs(attempt, commands, dropped_renditions, only_audio).await?;
+    // No frame counts as undecodable, because none was tried.
+    black.report.losses = Losses::default();
+    Ok(Encoded { function_failure: Some(FunctionFailure { reason, traceback }), ..black })
+}
+
+async fn encode_inputs(
+    attempt: &Attempt<'_>,
+    commands: &LiveCommands<'_>,
+    dropped_renditions: usize,
+    inputs: LiveInputs,
+) -> Result<Encoded, Failure> {
+    let mut exits = Vec::new();
+    let mut function_failure = None;
+    for pass in commands.list_passes(dropped_renditions, inputs) {
+        let (exit, failure) = function::run_checked(attempt, pass).await?;
+        exits.push(exit);
+        function_failure = failure;
+    }
 
     // The artifacts of all tasks share a prefix, so that the web app can compute their names.
-    let collector = Collector::new(source, &renditions, &attempt.tools.scratch, LIVE_PREFIX);
-    let (mut report, artifacts) = collector.collect_live_chunk(track, chunk, dropped_renditions)?;
-    report.losses.add(Loss::DamagedSegments, exit.has_skipped_packets.into());
-    report.has_closed_captions = exit.has_closed_captions;
-    Ok((report, artifacts))
+    let LiveCommands { job, track, around } = commands;
+    let collector = Collector::new(job.source, job.renditions, &attempt.tools.scratch, LIVE_PREFIX);
+    let (mut report, artifacts) =
+        collector.collect_live_chunk(track, around.chunk, dropped_renditions)?;
+
+    let is_damaged = exits.iter().any(|exit| exit.has_skipped_packets);
+    report.losses.add(Loss::DamagedSegments, is_damaged.into());
+    report.has_closed_captions = exits.iter().any(|exit| exit.has_closed_captions);
+    Ok(Encoded { report, artifacts, function_failure })
 }
 
 pub struct EndedBroadcast {
     /// The planned source, with its final duration and with warnings about what was lost.
     pub source: Source,
     pub renditions: Renditions,
-    /// The task of each segment, in order.
-    pub task_names: Vec<String>,
+    /// The number of each segment with the name of its task, and then likewise for their rows.
+    pub tasks: Vec<(u64, String)>,
 }
 
 pub async fn read_ended_broadcast(attempt: &Attempt<'_>) -> Result<EndedBroadcast, Failure> {
@@ -127,7 +163,14 @@ pub async fn read_ended_broadcast(attempt: &Attempt<'_>) -> Result<EndedBroadcas
     let Some(last_chunk) = attempt.transcoder.read_last_chunk(attempt.job).await? else {
         return Err(Failure::Broken("the broadcast has no segment".to_owned()));
     };
-    let task_names = (0..=last_chunk.number).map(LiveChunk::task_name).collect();
+    let numbers = 0..=last_chunk.number;
+    let mut tasks: Vec<_> =
+        numbers.clone().map(|number| (number, LiveChunk::task_name(number))).collect();
+    if renditions.find_functions(EntryPoint::Rows).next().is_some() {
+        let with_video =
+            numbers.filter(|number| *number < last_chunk.number || !is_end_marker(&last_chunk));
+        tasks.extend(with_video.map(|number| (number, LiveChunk::rows_task_name(number))));
+    }
     let duration_s = last_chunk.start_s() + last_chunk.video_s();
 
     // If live ingest never returns, the driver ends the broadcast without the marker.
@@ -137,10 +180,10 @@ pub async fn read_ended_broadcast(attempt: &Attempt<'_>) -> Result<EndedBroadcas
 
     let mut source = live::with_duration(planned_source, duration_s, frames, highest_rate);
     source.warnings = losses.explain();
-    Ok(EndedBroadcast { source, renditions, task_names })
+    Ok(EndedBroadcast { source, renditions, tasks })
 }
 
-/// Finds the tasks of the segments that were skipped, or encoded without some renditions.
+/// Finds the tasks of the segments that were skipped, or lack some renditions or their rows.
 pub async fn find_unfinished_tasks(
     attempt: &Attempt<'_>,
     broadcast: &EndedBroadcast,
@@ -148,13 +191,12 @@ pub async fn find_unfinished_tasks(
     let job = attempt.job;
     let reports: BTreeSet<_> =
         attempt.store.list(&keys::report(job, "")).await?.into_iter().collect();
-    let reads = broadcast
-        .task_names
-        .iter()
-        .enumerate()
-        .filter(|(_, name)| !reports.contains(&keys::report(job, name)))
-        .map(|(number, _)| attempt.transcoder.read_segment(job, number));
+    let unfinished =
+        broadcast.tasks.iter().filter(|(_, name)| !reports.contains(&keys::report(job, name)));
 
-    let segments = stream::iter(reads).buffered(CONCURRENT_REQUESTS);
-    segments.map_ok(|segment| segment.task).try_collect().await
+    let read_task = async |(number, name): &(u64, String)| {
+        let segment = attempt.transcoder.read_segment(job, *number).await?;
+        Ok(segment.rows.filter(|rows| rows.name == *name).unwrap_or(segment.task))
+    };
+    stream::iter(unfinished).map(read_task).buffered(CONCURRENT_REQUESTS).try_collect().await
 }

@@ -6,6 +6,8 @@ mod delivery;
 mod encode;
 mod function;
 mod live;
+mod live_input;
+mod live_rows;
 mod loudness;
 mod outputs;
 mod padding;
@@ -69,11 +71,15 @@ impl Transcoder {
             Work::Audio(chunk) => encode::encode_audio_chunk(attempt, chunk).await?,
             Work::Measure { chunk, pass } => loudness::measure_chunk(attempt, chunk, *pass).await?,
             Work::Gain { pass } => loudness::finish_pass(attempt, *pass).await?,
-            Work::Live { chunk, sha256 } => {
-                let input = live::read_input(attempt, &request.task.blocks, sha256).await?;
-                live::encode_chunk(attempt, chunk, input, request.dropped_renditions).await?;
-            }
             Work::Part(part) => outputs::write_part(attempt, part).await?,
+
+            // These tasks are done even if their function fails, and their outcomes say so.
+            Work::Live { chunk, sha256 } => {
+                return live::encode_chunk(attempt, request, chunk, sha256).await;
+            }
+            Work::LiveRows { number } => {
+                return live_rows::write_rows(attempt, &request.task, *number).await;
+            }
 
             // These tasks can finish the job or add stages to it, so they have their own outcomes.
             Work::Unchunked => {

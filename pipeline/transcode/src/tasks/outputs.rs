@@ -134,7 +134,8 @@ pub async fn assemble(attempt: &Attempt<'_>) -> Result<Outcome, Failure> {
             return Ok(Outcome { stages, ..Outcome::default() });
         }
 
-        let reports = attempt.read_reports(broadcast.task_names).await?;
+        let task_names = broadcast.tasks.into_iter().map(|(_, name)| name);
+        let reports = attempt.read_reports(task_names).await?;
         // A broadcast needs no padding, because each of its chunks has filled its own gaps.
         write_outputs(attempt, &broadcast.source, &broadcast.renditions, &reports, &[]).await?
     } else {

@@ -17,7 +17,7 @@ use crate::player::{
 use crate::video::SOURCES;
 use crate::visible::make_captioned_clip;
 
-const ROWS: &str = "{name: rows.jsonl, kind: rows, function: own}";
+pub const ROWS: &str = "{name: rows.jsonl, kind: rows, function: own}";
 const IMAGES: &str = "{name: video.mp4, kind: transcode, video: {crf: 8}}, \
     {name: excerpt.mp4, kind: transcode, seconds: 1, video: {crf: 8}}, \
     {name: sheet.jpg, kind: contact_sheet}";
@@ -28,7 +28,7 @@ const VARIABLE_RATE: &str = "-vf settb=1/90000,setpts='N*3600+mod(N*7,5)*300+gt(
 const TRIM: &str = r#"{"start_s": 0.3, "end_s": 4.5}"#;
 
 const UNCHANGED: &str = "def transform(frame): return frame.pixels";
-const CHECKSUMS: &str = "
+pub const CHECKSUMS: &str = "
 import zlib
 def rows(frame):
     describe = lambda frames: [(other.time_s, zlib.crc32(other.pixels)) for other in frames]
@@ -46,13 +46,13 @@ pub fn write_function(fixture: &Fixture, code: &str) -> PathBuf {
 }
 
 /// A fixture whose jobs use the function `own`.
-struct Harness {
-    fixture: Fixture,
+pub struct Harness {
+    pub fixture: Fixture,
     packed: PackedFunction,
 }
 
 impl Harness {
-    async fn new(code: &str) -> Self {
+    pub async fn new(code: &str) -> Self {
         let mut fixture = Fixture::new();
         fixture.runner.transcoder.cache = find_user_cache().unwrap();
         let packed = pack_function(&write_function(&fixture, code), None).await.unwrap();
@@ -60,13 +60,17 @@ impl Harness {
         Self { fixture, packed }
     }
 
-    async fn plan(&self, clip: &Path, outputs: &str) -> Job {
+    pub fn build_recipe(&self, outputs: &str) -> Recipe {
         let function = self.packed.function.clone();
         let transform = if function.interface.has_transform { "transform: own" } else { "" };
         let yaml = format!("summary: s\noutputs: [{outputs}]\n{transform}");
         let mut recipe = Recipe::parse("test", "test.yaml", &yaml).unwrap();
         recipe.bind("own", function).unwrap();
-        self.fixture.plan_with(clip, recipe).await.unwrap()
+        recipe
+    }
+
+    async fn plan(&self, clip: &Path, outputs: &str) -> Job {
+        self.fixture.plan_with(clip, self.build_recipe(outputs)).await.unwrap()
     }
 
     async fn run_chunked(&self, clip: &Path, outputs: &str) -> Outputs {
@@ -76,7 +80,7 @@ impl Harness {
         self.fixture.copy_outputs(result.unwrap_or_else(|error| panic!("{clip:?}: {error}")))
     }
 
-    async fn run_unchunked(&self, clip: &Path, outputs: &str) -> Outputs {
+    pub async fn run_unchunked(&self, clip: &Path, outputs: &str) -> Outputs {
         let result = self.fixture.runner.run_unchunked(&self.plan(clip, outputs).await).await;
         self.fixture.copy_outputs(result.unwrap_or_else(|error| panic!("{clip:?}: {error}")))
     }
@@ -93,7 +97,7 @@ impl Harness {
     }
 }
 
-fn read_rows(outputs: &Outputs) -> Vec<Value> {
+pub fn read_rows(outputs: &Outputs) -> Vec<Value> {
     outputs.text("rows.jsonl").lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
@@ -179,6 +183,62 @@ def rows(frame):
         "is_confined": true,
     });
     assert_eq!(read_rows(&harness.run_unchunked(&clip, ROWS).await), [expected]);
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg: run make test"]
+async fn a_function_has_a_home_with_directories_and_may_yield_tensors() {
+    let code = "
+import array, pathlib, tempfile
+EVERY_S = 60
+cache = pathlib.Path.home() / '.cache/library'
+cache.mkdir(parents=True)
+with tempfile.TemporaryDirectory() as directory:
+    pathlib.Path(directory, 'model').write_text('weights')
+    pathlib.Path(directory, 'model').rename(cache / 'model')
+def rows(frame):
+    yield {'model': (cache / 'model').read_text(), 'tensor': array.array('i', [1, 2]),
+           'has_features': 'flags' in open('/proc/cpuinfo').read()}
+";
+    let harness = Harness::new(code).await;
+    let clip = harness.fixture.make("clip.mp4", "SHORT_VIDEO -t 0.2 X264");
+
+    let expected =
+        json!({"time_s": 0.0, "model": "weights", "tensor": [1, 2], "has_features": true});
+    assert_eq!(read_rows(&harness.run_unchunked(&clip, ROWS).await), [expected]);
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg: run make test"]
+async fn a_process_serves_the_next_video_of_its_owner_but_its_cache_and_state_do_no_harm() {
+    let code = "
+import functools, os
+LOAD = os.urandom(8).hex()
+shapes = set()
+@functools.lru_cache
+def is_bright(frame): return bool(frame.pixels.mean() > 128)
+def rows(frame):
+    shapes.add(frame.pixels.shape)
+    assert len(shapes) == 1
+    yield {'load': LOAD, 'is_bright': is_bright(frame)}
+";
+    let harness = Harness::new(code).await;
+    let mut loads = Vec::new();
+    for (colour, size, owner) in
+        [("black", 32, "ada"), ("white", 32, "ada"), ("black", 32, "eve"), ("white", 64, "ada")]
+    {
+        let source = format!("-f lavfi -i color={colour}:size={size}x{size} -frames:v 1 X264");
+        let clip = harness.fixture.make(&format!("{}.mp4", loads.len()), &source);
+        let mut job = harness.plan(&clip, ROWS).await;
+        job.plan.owner = owner.to_owned();
+
+        let finished = harness.fixture.runner.run_unchunked(&job).await.unwrap();
+        let row = read_rows(&harness.fixture.copy_outputs(finished)).remove(0);
+        assert_eq!(row["is_bright"], colour == "white");
+        loads.push(row["load"].clone());
+    }
+    let is_first_load: Vec<_> = loads.iter().map(|load| *load == loads[0]).collect();
+    assert_eq!(is_first_load, [true, true, false, false]);
 }
 
 #[tokio::test]

@@ -6,8 +6,8 @@ use std::process::Command;
 use vp_jobs::input::Broadcast;
 use vp_jobs::records::Submitted;
 use vp_jobs::tasks::{Request, Segment, TaskState};
-use vp_jobs::{Plan, hash, keys};
-use vp_media::live::{self, ChunkBatch, Protocol, Recording, Timeline};
+use vp_jobs::{Plan, Recipe, hash, keys};
+use vp_media::live::{self, Arrival, ChunkBatch, Protocol, Recording, Timeline};
 use vp_media::model::task::Work;
 use vp_transcode::live::build_segments;
 
@@ -18,14 +18,16 @@ use crate::player::{
 };
 use crate::visible::{CAPTION_WORDS, make_captioned_clip, read_caption_words};
 
+/// All recordings arrive a minute after the publisher has connected.
+const ARRIVAL: Arrival = Arrival { connected_unix_s: 1000.0, completed_unix_s: 1060.0 };
 const SAMPLE_RATE: u32 = 48_000;
 const LEFT_EDGE_PIXEL: usize = FRAME_HEIGHT / 2 * FRAME_WIDTH;
 const CENTRE_PIXEL: usize = LEFT_EDGE_PIXEL + FRAME_WIDTH / 2;
 /// The brightness of frame N is 20 + 2 × (N mod 101).
-const COUNTER: &str = "color=s=2x2:r=25,geq=lum=20+2*mod(N\\,101):cb=128:cr=128";
+pub const COUNTER: &str = "color=s=2x2:r=25,geq=lum=20+2*mod(N\\,101):cb=128:cr=128";
 
 /// Returns the recordings of a connection that sends what ffmpeg makes with these arguments.
-fn record(fixture: &Fixture, protocol: Protocol, arguments: &str) -> Vec<Vec<u8>> {
+pub fn record(fixture: &Fixture, protocol: Protocol, arguments: &str) -> Vec<Vec<u8>> {
     let name = if protocol == Protocol::Rtmp { "sent.flv" } else { "sent.ts" };
     let sent = fs::File::open(fixture.make(name, arguments)).unwrap();
 
@@ -41,8 +43,16 @@ fn record(fixture: &Fixture, protocol: Protocol, arguments: &str) -> Vec<Vec<u8>
     paths.iter().map(|path| fs::read(path).unwrap()).collect()
 }
 
-/// Does the work of live ingest and of Kafka, given the recordings of each connection.
 async fn ingest(fixture: &Fixture, connections: &[Vec<Vec<u8>>]) -> (Plan, Vec<Segment>) {
+    ingest_with(fixture, live::recipe(), connections).await
+}
+
+/// Does the work of live ingest and of Kafka, given the recordings of each connection.
+pub async fn ingest_with(
+    fixture: &Fixture,
+    recipe: Recipe,
+    connections: &[Vec<Vec<u8>>],
+) -> (Plan, Vec<Segment>) {
     let transcoder = &fixture.runner.transcoder;
     let store = fixture.store();
     let submitted = Submitted::from_broadcast(Broadcast {
@@ -51,13 +61,14 @@ async fn ingest(fixture: &Fixture, connections: &[Vec<Vec<u8>>]) -> (Plan, Vec<S
         title: "talk".into(),
         started_unix_ms: 0,
     });
-    let plan = Box::pin(transcoder.begin_broadcast(submitted, &connections[0][0])).await.unwrap();
+    let plan =
+        Box::pin(transcoder.begin_broadcast(submitted, recipe, &connections[0][0])).await.unwrap();
 
     let mut timeline = transcoder.read_timeline(&plan).await.unwrap().unwrap();
     let mut batches = Vec::new();
     for recordings in connections {
         for recording in recordings {
-            batches.extend(timeline.append(Recording::parse(recording).unwrap(), 60.0));
+            batches.extend(timeline.append(Recording::parse(recording).unwrap(), ARRIVAL));
         }
         batches.extend(timeline.disconnect());
     }
@@ -77,13 +88,13 @@ async fn ingest(fixture: &Fixture, connections: &[Vec<Vec<u8>>]) -> (Plan, Vec<S
     (plan, segments)
 }
 
-async fn transcode(fixture: &Fixture, plan: &Plan, segments: &[Segment]) -> Outputs {
+pub async fn transcode(fixture: &Fixture, plan: &Plan, segments: &[Segment]) -> Outputs {
     let tasks: Vec<_> = segments.iter().map(|segment| segment.task.clone()).collect();
     fixture.finish(plan, &tasks).await.unwrap()
 }
 
 /// Returns the number of each frame of a [`COUNTER`] video, modulo 101.
-fn read_frame_numbers(result: &Outputs) -> Vec<i64> {
+pub fn read_frame_numbers(result: &Outputs) -> Vec<i64> {
     let read_number = |frame: &Vec<u8>| {
         // The frames are decoded to full range, but the counter is in limited range.
         let luma = 16.0 + f64::from(frame[CENTRE_PIXEL]) * 219.0 / 255.0;
@@ -147,6 +158,20 @@ async fn slow_a_rising_frame_rate_loses_no_frame_and_leaves_mp3_without_clicks()
     let mut numbers = read_frame_numbers(&result);
     numbers.dedup();
     assert_eq!(numbers, (0..50).step_by(2).chain(50..100).collect::<Vec<_>>());
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_a_missing_audio_packet_each_second_adds_no_frame() {
+    let fixture = Fixture::new();
+    let video = format!("-f lavfi -i {COUNTER},scale=64:36");
+    fixture
+        .make("whole.flv", &format!("{video} -f lavfi -i sine=r=48000 -t 16 X264 -g 50 -c:a aac"));
+    let with_gaps = "-i whole.flv -c copy -bsf:a noise=amount=0:drop=eq(mod(n\\,47)\\,24)";
+
+    let (plan, segments) = ingest(&fixture, &[record(&fixture, Protocol::Rtmp, with_gaps)]).await;
+    let numbers = read_frame_numbers(&transcode(&fixture, &plan, &segments).await);
+    assert_eq!(numbers, (0..400).map(|number| number % 101).collect::<Vec<_>>());
 }
 
 #[tokio::test]

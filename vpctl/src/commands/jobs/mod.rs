@@ -3,6 +3,7 @@
 mod download;
 mod edits;
 mod render;
+mod rows;
 pub mod submit;
 mod timeline;
 pub mod watch;
@@ -39,6 +40,9 @@ pub async fn run(store: &Store, screen: &Screen, command: JobsCommand) -> Exit {
         JobsCommand::Trace { job, otlp } => trace(store, screen, &find(job).await?, otlp).await,
         JobsCommand::Fetch { job, output } => {
             fetch(store, screen, &find(job).await?, &output).await
+        }
+        JobsCommand::Rows(arguments) => {
+            rows::print(store, screen, &find(arguments.job.clone()).await?, arguments).await
         }
         JobsCommand::Cancel { job } => cancel(store, screen, &find(job).await?).await,
         JobsCommand::Delete { job } => delete(store, screen, &find(job).await?).await,

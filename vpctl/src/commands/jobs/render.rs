@@ -99,6 +99,7 @@ pub fn render_details(job: &Job, screen: &Screen) -> String {
     add_row("chunks", job.format_chunks());
     let label = if job.lacks_only_captions() { "captions" } else { "progress" };
     add_row(label, job.progress.map(|progress| format!("{:.0} %", progress * 100.0)));
+    add_row("rows", job.rows_lag_s.map(|lag_s| format!("{lag_s:.0} s behind the broadcast")));
     add_row("closed", job.closed_unix_ms.map(|unix_ms| format!("{} UTC", moment(unix_ms))));
     let period = job.submitted_unix_ms.zip(job.closed_unix_ms);
     add_row("took", period.map(|(from, to)| format_duration(to.saturating_sub(from))));

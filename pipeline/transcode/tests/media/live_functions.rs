@@ -1,0 +1,116 @@
+//! Tests functions on broadcasts: their rows, their frames and their failures.
+
+use std::fs;
+
+use serde_json::Value;
+use vp_jobs::tasks::Segment;
+use vp_jobs::{Plan, keys};
+use vp_media::live::Protocol;
+use vp_media::model::warning::WarningCode;
+
+use crate::functions::{CHECKSUMS, Harness, ROWS, read_rows};
+use crate::live::{COUNTER, ingest_with, read_frame_numbers, record, transcode};
+use crate::player::{decode_samples, find_peak};
+
+const HLS: &str = "{name: hls.m3u8, kind: hls, video: {crf: 8}}";
+
+/// Broadcasts 150 numbered frames with audio, in three segments.
+async fn broadcast(harness: &Harness, outputs: &str) -> (Plan, Vec<Segment>) {
+    let video = format!("-f lavfi -i {COUNTER},scale=64:36");
+    let arguments = format!("{video} -f lavfi -i sine -t 6 X264 -g 50 -sc_threshold 0 -c:a aac");
+    let recordings = record(&harness.fixture, Protocol::Rtmp, &arguments);
+    ingest_with(&harness.fixture, harness.build_recipe(outputs), &[recordings]).await
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg: run make test"]
+async fn live_rows_are_those_of_the_same_file_with_neighbours_across_segments() {
+    let settings = ["FRAMES_BEFORE = 2\nFRAMES_AFTER = 1", "EVERY_S = 0.7\nFRAMES_AFTER = 3"];
+    for (settings, row_count) in settings.into_iter().zip([150, 9]) {
+        let harness = Harness::new(&format!("{settings}{CHECKSUMS}")).await;
+        let fixture = &harness.fixture;
+        let (plan, segments) = broadcast(&harness, ROWS).await;
+        assert!(plan.broadcast().unwrap().rows_lookahead_s.unwrap() > 0.0);
+
+        let result = transcode(fixture, &plan, &segments).await;
+        assert_eq!(result.warning_codes(), []);
+        let mut rows = read_rows(&result);
+        for row in &mut rows {
+            let unix_ms = row.as_object_mut().unwrap().remove("unix_ms").unwrap();
+            assert!((1_058_000..=1_060_000).contains(&unix_ms.as_u64().unwrap()), "{unix_ms}");
+        }
+
+        let file = fixture.make("video.mp4", "-i sent.flv -an -c copy");
+        let expected = read_rows(&harness.run_unchunked(&file, ROWS).await);
+        assert_eq!(rows.len(), row_count, "{settings}");
+        assert_eq!(rows, expected, "{settings}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg: run make test"]
+async fn the_rows_that_a_follower_may_have_read_stay_and_failures_become_gaps() {
+    let code = "
+import os, random
+def rows(frame):
+    if frame.time_s == 1: raise ValueError('no face')
+    if frame.time_s == 3: os._exit(1)
+    yield {'noise': random.random()}
+";
+    let harness = Harness::new(code).await;
+    let fixture = &harness.fixture;
+    let (plan, segments) = broadcast(&harness, ROWS).await;
+
+    // A worker has died after it has written these rows, but before its report.
+    let first_task = segments[0].rows.as_ref().unwrap();
+    let outcome = fixture.runner.run_task(&plan, first_task).await.unwrap();
+    assert!(outcome.reason.unwrap().contains("at 1.000 s: ValueError: no face"));
+    assert!(outcome.traceback.unwrap().contains("in rows"));
+    fs::remove_file(fixture.runner.store.path(&keys::report(&plan.job, "rows-0"))).unwrap();
+    let key = keys::live_rows(&plan.job, "rows.jsonl", "0");
+    let followed = fs::read_to_string(fixture.runner.store.path(&key)).unwrap();
+
+    let result = transcode(fixture, &plan, &segments).await;
+    assert!(result.text("rows.jsonl").starts_with(&followed));
+    assert_eq!(read_frame_numbers(&result).len(), 150);
+    assert_eq!(result.warning_codes(), [WarningCode::FunctionFailed]);
+    assert!(result.finished.reason().unwrap().ends_with("in 2 of 3 segments."));
+
+    let rows = read_rows(&result);
+    let describe_gap =
+        |row: &Value| Some((row["time_s"].as_f64()?, row["vp_gap"]["end_s"].as_f64()?));
+    let gaps: Vec<_> = rows.iter().filter_map(describe_gap).collect();
+    assert_eq!((gaps, rows.len()), (vec![(1.0, 1.04), (2.0, 4.0)], 101));
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg: run make test"]
+async fn a_live_transform_that_fails_gives_black_frames_and_keeps_the_audio() {
+    let code = "
+import os
+FRAMES_AFTER = 1
+def transform(frame):
+    if frame.time_s == 1: raise ValueError('no face')
+    if frame.time_s == 3: os._exit(1)
+    return (frame.after or [frame])[0].pixels
+";
+    let harness = Harness::new(code).await;
+    let (plan, segments) = broadcast(&harness, HLS).await;
+    let result = transcode(&harness.fixture, &plan, &segments).await;
+    assert_eq!(result.warning_codes(), [WarningCode::FunctionFailed]);
+
+    // Each frame shows its successor. Black reads as a negative number.
+    let numbers: Vec<_> =
+        read_frame_numbers(&result).iter().map(|number| *number.max(&-1)).collect();
+    let expect = |frame: i64| match frame {
+        25 | 50..100 => -1,
+        _ => (frame + 1).min(149) % 101,
+    };
+    assert_eq!(numbers, (0..150).map(expect).collect::<Vec<_>>());
+
+    let audio = decode_samples(&result.file("recording.mp4"), 0, 8000);
+    assert!(find_peak(&audio[20_000..28_000]) > 3000.0);
+    for name in ["v0.mp4", "live-v0-1.m4s", "live-a0-1.m4s"] {
+        assert!(harness.fixture.runner.store.path(&keys::artifact(&plan.job, name)).exists());
+    }
+}
