@@ -145,10 +145,21 @@ class Simulation:
         for number in range(chunks):
             del self.store.objects[Block(job, number).key]
 
-    def add_broadcast(self, job: str = JOB, owner: str = "ada") -> None:
+    def add_broadcast(
+        self,
+        job: str = JOB,
+        owner: str = "ada",
+        rows_lookahead_s: float | None = None,
+        transform_lookahead_s: float | None = None,
+    ) -> None:
         """Adds a broadcast with three renditions, which has no segment yet."""
         plan = make_plan(job, owner)
-        plan["input"] = PlannedBroadcast(stream="0123456789ab", renditions=3)
+        plan["input"] = PlannedBroadcast(
+            stream="0123456789ab",
+            renditions=3,
+            rows_lookahead_s=rows_lookahead_s,
+            transform_lookahead_s=transform_lookahead_s,
+        )
         self.submit(job)
         self.store.objects[keys.plan(job)] = to_json(plan)
 
@@ -217,10 +228,15 @@ class Simulation:
 class LiveSimulation(Simulation):
     """Also simulates live ingest for the broadcast JOB. Segment N has block N and costs 1 s."""
 
-    def __init__(self) -> None:
+    has_rows = False
+
+    def __init__(
+        self, rows_lookahead_s: float | None = None, transform_lookahead_s: float | None = None
+    ) -> None:
         super().__init__()
         self.sent_segments = 0
-        self.add_broadcast()
+        self.has_rows = rows_lookahead_s is not None
+        self.add_broadcast(JOB, "ada", rows_lookahead_s, transform_lookahead_s)
         self.step()
 
     def run(self, group: str, address: str, request: Request) -> Outcome | None:
@@ -240,6 +256,8 @@ class LiveSimulation(Simulation):
             task = make_task(f"live-{number}", 2 * number, [number], cost_s=1)
             durations = Durations(video_s=video_s, audio_s=2)
             segment = Segment(task=task, durations=durations, notes=list(notes))
+            if self.has_rows and video_s:
+                segment["rows"] = make_task(f"rows-{number}", 2 * number, [number], cost_s=0.1)
             self.store.objects[keys.segment(JOB, str(number))] = to_json(segment)
             if has_arrived:
                 block = Block(JOB, number)

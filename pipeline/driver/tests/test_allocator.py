@@ -4,12 +4,13 @@ from collections import Counter
 
 import pytest
 
-from fakes import make_plan, make_task
+from fakes import build_success, make_plan, make_task
 from vpdriver.allocator import Allocator
 from vpdriver.broadcast import BroadcastJob
 from vpdriver.discovery import DEFAULT_TASKS
 from vpdriver.health import WorkerHealth
 from vpdriver.job import Attempt, Job
+from vpdriver.records import PlannedBroadcast, Segment
 from vpdriver.upload import UploadJob
 
 
@@ -17,7 +18,8 @@ def make_job(number: int, description: str) -> Job:
     """Builds a job from `OWNER:KIND`.
 
     A `file` has ten chunks, and `unchunked` is one long task. A `busy` broadcast has ten waiting
-    segments, and an `idle` one has none.
+    segments, and an `idle` one has none. A `transform` is busy too, and only the rows of ten
+    segments are left of `rows`.
     """
     owner, kind = description.split(":")
     plan = make_plan(str(number), owner)
@@ -31,12 +33,20 @@ def make_job(number: int, description: str) -> Job:
             now=0,
         )
 
-    broadcast = BroadcastJob(plan, renditions=3, published=None, now=0)
-    if kind == "busy":
-        for task in tasks:
-            broadcast.add_segment(
-                {"task": task, "durations": {"video_s": 2, "audio_s": 2}, "notes": []}
-            )
+    planned = PlannedBroadcast(stream="0", renditions=3)
+    if kind == "rows":
+        planned["rows_lookahead_s"] = 0
+    if kind == "transform":
+        planned["transform_lookahead_s"] = 0
+
+    broadcast = BroadcastJob(plan, planned, published=None, now=0)
+    for task in tasks if kind != "idle" else []:
+        segment = Segment(task=task, durations={"video_s": 2, "audio_s": 2}, notes=[])
+        if kind == "rows":
+            segment["rows"] = make_task(f"rows-{task['name']}")
+        broadcast.add_segment(segment)
+        if kind == "rows":
+            broadcast.apply_outcome(task["name"], {**build_success(), "spent_s": 0.1}, now=0)
     return broadcast
 
 
@@ -68,6 +78,12 @@ def launch(allocator: Allocator, jobs: list[Job], cores: int, now: float) -> lis
         (4, "a:busy b:busy c:busy d:busy f:file", 0, "abcf"),
         (4, "a:idle a:idle w:unchunked w:unchunked", 0, "w"),
         (0, "a:busy f:file", 0, ""),
+        (4, "a:transform", 0, "aa"),
+        (4, "a:rows", 0, "aaa"),
+        (4, "a:rows", 11, "aaaa"),
+        (4, "a:rows f:file", 11, "aaff"),
+        (2, "a:rows b:busy", 0, "bb"),
+        (4, "a:rows b:transform", 11, "aabb"),
     ],
 )
 def test_each_owner_gets_these_cores(cores: int, jobs: str, now: float, expected: str) -> None:

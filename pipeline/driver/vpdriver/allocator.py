@@ -1,13 +1,14 @@
 """Divides the workers' cores between the jobs. It does no I/O and reads no clock.
 
-Live jobs go first, but only within a share: half of the cores for one owner, and all cores but one
-for all owners together. Beyond that they get the cores that no VOD job wants. A broadcast that has
-ended counts as VOD while its recording is assembled. Batches get the cores that are left then.
+Live tasks go first, but only within a share: half of the cores for one owner, and all cores but one
+for all owners together. Beyond that they get the cores that no VOD job wants, unless they run a
+transform. The assembly of a recording counts as VOD. So do the rows of a broadcast, although they
+give way to live tasks. Batches get the cores that are left then.
 """
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator
-from itertools import chain, islice
+from itertools import chain, islice, takewhile
 from typing import NamedTuple
 
 from .job import Job, Stage
@@ -30,9 +31,9 @@ class Allocator:
         self.starving_since: float | None = None
 
     def choose_preempted(self, jobs: Collection[Job], cores: int, now: float) -> Choice | None:
-        """Returns a batch's task that must give its core to an upload or a broadcast, if any."""
-        batch_jobs = [job for job in jobs if job.running and job.is_batch and not job.is_halted]
-        if not (cores and batch_jobs and _is_any_starving(jobs, cores, now)):
+        """Returns a task that must give its core to an upload or a broadcast, if any."""
+        candidates = _list_preemptible(jobs, cores, now) if cores else []
+        if not candidates:
             self.starving_since = None
             return None
 
@@ -43,7 +44,6 @@ class Allocator:
 
         self.starving_since = None
         # The task that has started last loses the least work.
-        candidates = (Choice(job, job.pending[name]) for job in batch_jobs for name in job.running)
         return max(candidates, key=_get_start_time)
 
     def choose(self, jobs: Collection[Job], cores: int, now: float) -> Iterator[Choice]:
@@ -53,16 +53,17 @@ class Allocator:
 
         live = LiveShare(jobs, cores, now)
         priority_cores = min(_count_free_cores(jobs, cores), live.count_unused_cores())
-        yield from islice(self._choose_live(live.jobs, live.cores_per_owner, now), priority_cores)
+        yield from islice(self._choose_live(live, may_exceed_share=False), priority_cores)
 
         reserved_cores = live.count_reserved_cores()
         idle_reserve = live.count_idle_reserve()
 
         vod_jobs = [job for job in jobs if job.stage is not Stage.LIVE and not job.is_batch]
+        rows_jobs = [job for job in live.jobs if any(_offer_rows(job))]
         remaining_cores = max(0, _count_free_cores(jobs, cores) - idle_reserve)
         by_priority = chain(
-            self._choose_vod(vod_jobs, cores - reserved_cores),
-            self._choose_live(live.jobs, cores, now),
+            self._choose_vod([*vod_jobs, *rows_jobs], cores - reserved_cores, live),
+            self._choose_live(live, may_exceed_share=True),
             (Choice(job, task) for job in vod_jobs for task in job.find_stragglers(now)),
         )
         yield from islice(by_priority, remaining_cores)
@@ -76,27 +77,44 @@ class Allocator:
         batch_cores = max(0, _count_free_cores(jobs, cores) - idle_reserve - intake_reserve)
         yield from islice(_choose_batch(jobs, cores - reserved_cores, now), batch_cores)
 
-    def _choose_live(self, jobs: list[Job], cores_per_owner: int, now: float) -> Iterator[Choice]:
-        busy_cores = _sum_by_owner(jobs, _count_busy_cores)
+    def _choose_live(self, live: "LiveShare", may_exceed_share: bool) -> Iterator[Choice]:
+        busy_cores = _sum_by_owner(live.jobs, _count_live_cores)
 
         def offer_tasks(job: Job) -> Iterator[Choice]:
+            is_unlimited = may_exceed_share and not job.has_transform
             # Playback stalls at a straggler, so its duplicate goes first.
-            for task in (*job.find_stragglers(now), *job.find_runnable()):
-                if busy_cores[job.owner] < cores_per_owner:
+            for task in (*job.find_stragglers(live.now), *job.find_runnable()):
+                has_room = is_unlimited or busy_cores[job.owner] < live.cores_per_owner
+                if has_room and job.is_live_task(task["name"]):
                     busy_cores[job.owner] += 1
                     yield Choice(job, task)
 
-        yield from _schedule(self.live_scheduler, jobs, offer_tasks)
+        def build_queue(job: Job) -> Queue[Choice]:
+            # All live jobs have the same weight, however far they are behind.
+            return Queue(job.live_cores, backlog=0, runnable=offer_tasks(job))
 
-    def _choose_vod(self, jobs: list[Job], cores: int) -> Iterator[Choice]:
+        yield from _schedule(self.live_scheduler, live.jobs, build_queue)
+
+    def _choose_vod(self, jobs: list[Job], cores: int, live: "LiveShare") -> Iterator[Choice]:
         limit = LongTaskLimit(jobs, cores)
-        yield from _schedule(self.vod_scheduler, jobs, limit.offer_tasks)
+
+        def offer_tasks(job: Job) -> Iterator[Choice]:
+            if job.stage is not Stage.LIVE:
+                yield from limit.offer_tasks(job)
+            else:
+                yield from takewhile(lambda _: live.count_spare_cores() > 0, _offer_rows(job))
+
+        def build_queue(job: Job) -> Queue[Choice]:
+            return Queue(job.busy_cores - job.live_cores, job.backlog, offer_tasks(job))
+
+        yield from _schedule(self.vod_scheduler, jobs, build_queue)
 
 
 class LiveShare:
     """The cores on which live jobs go first."""
 
     def __init__(self, jobs: Collection[Job], cores: int, now: float) -> None:
+        self.all_jobs = jobs
         self.jobs = [job for job in jobs if job.stage is Stage.LIVE]
         self.cores = cores
         self.cores_per_owner = max(1, cores // 2)
@@ -104,17 +122,31 @@ class LiveShare:
 
     def count_unused_cores(self) -> int:
         share = max(1, self.cores - 1)
-        return max(0, share - self._sum_within_shares(_count_busy_cores))
+        return max(0, share - self._sum_within_shares(_count_live_cores))
 
     def count_reserved_cores(self) -> int:
         def count_needed_cores(job: Job) -> int:
-            return max(job.busy_cores, job.estimate_live_cores(self.now))
+            return max(job.live_cores, job.estimate_live_cores(self.now))
 
         return min(self._sum_within_shares(count_needed_cores), self.cores - 1)
 
     def count_idle_reserve(self) -> int:
         """Some cores stay idle, because the next segment would otherwise wait for a VOD task."""
-        return max(0, self.count_reserved_cores() - self._sum_within_shares(_count_busy_cores))
+        return max(0, self.count_reserved_cores() - self._sum_within_shares(_count_live_cores))
+
+    def count_spare_cores(self) -> int:
+        """Returns the free cores that no live task waits for, or below 0 how many are lacking.
+
+        A task that waits for its blocks counts as well, because the intake needs a core too.
+        """
+        busy_cores = _sum_by_owner(self.jobs, _count_live_cores)
+        waiting_tasks = sum(
+            job.is_live_task(name) and name not in job.running
+            for job in self.jobs
+            if not job.has_transform or busy_cores[job.owner] < self.cores_per_owner
+            for name in job.pending
+        )
+        return _count_free_cores(self.all_jobs, self.cores) - waiting_tasks
 
     def _sum_within_shares(self, count_cores: Callable[[Job], int]) -> int:
         by_owner = _sum_by_owner(self.jobs, count_cores)
@@ -147,6 +179,31 @@ def _choose_batch(jobs: Collection[Job], cores: int, now: float) -> Iterator[Cho
         yield from (Choice(job, task) for task in job.find_stragglers(now))
 
 
+def _offer_rows(job: Job) -> Iterator[Choice]:
+    """Yields the runnable tasks for the rows of a broadcast, oldest first."""
+    tasks = job.find_runnable()
+    return (Choice(job, task) for task in tasks if not job.is_live_task(task["name"]))
+
+
+def _list_preemptible(jobs: Collection[Job], cores: int, now: float) -> list[Choice]:
+    """Lists the tasks that are in somebody's way: those of batches, or else those for rows."""
+
+    def list_running(jobs: list[Job]) -> list[Choice]:
+        return [
+            Choice(job, job.pending[name])
+            for job in jobs
+            for name in job.running
+            if not job.is_halted and not job.is_live_task(name)
+        ]
+
+    if batch_tasks := list_running([job for job in jobs if job.is_batch]):
+        return batch_tasks if _is_any_starving(jobs, cores, now) else []
+
+    live = LiveShare(jobs, cores, now)
+    is_live_starving = not _count_free_cores(jobs, cores) and live.count_spare_cores() < 0
+    return list_running(live.jobs) if is_live_starving else []
+
+
 def _is_any_starving(jobs: Collection[Job], cores: int, now: float) -> bool:
     """Whether broadcasts lack their reserve, or a job without a core would get that of a batch."""
     live = LiveShare(jobs, cores, now)
@@ -175,18 +232,16 @@ def _get_start_time(choice: Choice) -> float:
 
 
 def _schedule(
-    scheduler: Scheduler, jobs: list[Job], offer_tasks: Callable[[Job], Iterator[Choice]]
+    scheduler: Scheduler, jobs: list[Job], build_queue: Callable[[Job], Queue[Choice]]
 ) -> Iterator[Choice]:
     queues: dict[str, dict[str, Queue[Choice]]] = defaultdict(dict)
     for job in jobs:
-        # All live jobs have the same weight, however far they are behind.
-        backlog = 0 if job.stage is Stage.LIVE else job.backlog
-        queues[job.owner][job.id] = Queue(job.busy_cores, backlog, offer_tasks(job))
+        queues[job.owner][job.id] = build_queue(job)
     return scheduler.choose(queues)
 
 
-def _count_busy_cores(job: Job) -> int:
-    return job.busy_cores
+def _count_live_cores(job: Job) -> int:
+    return job.live_cores
 
 
 def _sum_by_owner(jobs: list[Job], count_cores: Callable[[Job], int]) -> Counter[str]:

@@ -1,6 +1,6 @@
 """The live stage of a broadcast's job (docs/internals/live.md). It does no I/O and reads no clock.
 
-live ──the final segment is done──> assemble ──> as in job.py
+live ──the final segment and all rows are done──> assemble ──> as in job.py
 """
 
 import math
@@ -8,7 +8,20 @@ from collections import deque
 from collections.abc import Iterable
 
 from .job import Job, Stage
-from .records import ASSEMBLE_TASK, Durations, JobResult, Live, Outcome, Plan, Segment, TaskState
+from .lookahead import Lookahead, is_final
+from .records import (
+    ASSEMBLE_TASK,
+    Durations,
+    JobResult,
+    Live,
+    Outcome,
+    Plan,
+    PlannedBroadcast,
+    Segment,
+    Task,
+    TaskState,
+)
+from .rows import LiveRows
 from .stalls import Stall
 
 # A media playlist is a sliding window. A player that has paused for longer jumps to the live edge.
@@ -29,6 +42,7 @@ PAUSED_AFTER_S = 5 * USUAL_SEGMENT_S
 # Normally live ingest ends a broadcast. After this long without a segment, it must be gone.
 ABANDONED_AFTER_S = 1800.0
 
+MAX_NOTE_LENGTH = 500
 DROPPED_NOTE = (
     "The workers cannot keep up, so the stream plays without its largest {}."
     " The recording gets all renditions."
@@ -42,11 +56,13 @@ class BroadcastJob(Job):
     # Playback stalls at a segment that waits.
     retry_patience_s = USUAL_SEGMENT_S
 
-    def __init__(self, plan: Plan, renditions: int, published: Live | None, now: float) -> None:
+    def __init__(
+        self, plan: Plan, planned: PlannedBroadcast, published: Live | None, now: float
+    ) -> None:
         """`published` is the window in the previous driver's claim, after which this continues."""
         super().__init__(plan, now)
         published = published or Live(first=0, segments=[], dropped_renditions=0, notes=[])
-        self.renditions = renditions
+        self.renditions = planned["renditions"]
         self.dropped_renditions = published["dropped_renditions"]
 
         # A segment is read from S3, waits in `unpublished` under its number until it and all before
@@ -57,6 +73,18 @@ class BroadcastJob(Job):
         self.next_segment_number = self.window_end
         self.newest_segment: Segment | None = None
 
+        transform_lookahead_s = planned.get("transform_lookahead_s")
+        self.has_transform = transform_lookahead_s is not None
+        self.lookahead = Lookahead(transform_lookahead_s or 0)
+
+        rows_lookahead_s = planned.get("rows_lookahead_s")
+        self.rows: LiveRows | None = None
+        if rows_lookahead_s is not None:
+            self.rows = LiveRows(rows_lookahead_s, published.get("rows"))
+        # This says why a function has last failed.
+        self.function_note: str | None = None
+
+        self.video_done_at = now
         self.recent_delays_s: deque[float] = deque(maxlen=BEHIND_TASKS)
         self._begin_stage(Stage.LIVE, [])
 
@@ -65,15 +93,40 @@ class BroadcastJob(Job):
         if self.stage is not Stage.LIVE:
             return False
         if self.newest_segment:
-            return not _is_final(self.newest_segment["durations"])
-        return not self.window or not _is_final(self.window[-1])
+            return not is_final(self.newest_segment["durations"])
+        return not self.window or not is_final(self.window[-1])
 
     def add_segment(self, segment: Segment) -> None:
         """Adds the segment whose number is `next_segment_number`."""
-        self.pending[segment["task"]["name"]] = segment["task"]
-        self.unpublished[self.next_segment_number] = segment
+        number = self.next_segment_number
+        self._add_tasks(self.lookahead.add(segment, segment["task"]))
+        self.unpublished[number] = segment
         self.newest_segment = segment
         self.next_segment_number += 1
+
+        if self.rows:
+            self.rows.note_arrival(segment)
+        if self.lagging_segment_number == number:
+            self.add_segment_for_rows(segment)
+
+    @property
+    def lagging_segment_number(self) -> int | None:
+        """The number of an earlier segment that must be read again for its rows, if any."""
+        number = self.rows.wanted_number if self.rows and self.stage is Stage.LIVE else None
+        return number if number is not None and number < self.next_segment_number else None
+
+    def add_segment_for_rows(self, segment: Segment) -> None:
+        """Adds the segment whose number is `lagging_segment_number`."""
+        assert self.rows
+        self._add_tasks(self.rows.add_segment(segment))
+        self._advance()
+
+    def _add_tasks(self, tasks: list[Task]) -> None:
+        self.pending.update((task["name"], task) for task in tasks)
+
+    def is_live_task(self, task_name: str) -> bool:
+        is_for_rows = self.rows is not None and task_name in self.rows.unfinished
+        return self.stage is Stage.LIVE and not is_for_rows
 
     def skip_if_delayed(self) -> list[str]:
         """Skips to the newest segment if the delay is too long, and names the skipped tasks."""
@@ -85,20 +138,24 @@ class BroadcastJob(Job):
         for number in list(self.unpublished)[:-1]:
             task_name = self.unpublished.pop(number)["task"]["name"]
             self.pending.pop(task_name, None)
+            self.lookahead.held.pop(task_name, None)
             self._forget_failures(task_name)
             skipped.append(task_name)
         self._advance()
         return skipped
 
     def end_if_abandoned(self, now: float) -> None:
-        if self.expects_segments and self._is_idle_for(ABANDONED_AFTER_S, now):
+        is_idle = not self.pending and now - self.no_progress_since > ABANDONED_AFTER_S
+        if self.expects_segments and is_idle:
             self._begin_stage(Stage.ASSEMBLE, [ASSEMBLE_TASK])
 
-    def _is_idle_for(self, duration_s: float, now: float) -> bool:
-        return not self.pending and now - self.no_progress_since > duration_s
+    def _is_paused(self, now: float) -> bool:
+        has_live_tasks = any(map(self.is_live_task, self.pending))
+        return not has_live_tasks and now - self.video_done_at > PAUSED_AFTER_S
 
     def _is_pending(self, segment: Segment) -> bool:
-        return segment["task"]["name"] in self.pending
+        task_name = segment["task"]["name"]
+        return task_name in self.pending or task_name in self.lookahead.held
 
     def _advance(self) -> None:
         if self.stage is not Stage.LIVE:
@@ -106,7 +163,8 @@ class BroadcastJob(Job):
             return
 
         self._slide_window()
-        if not self.unpublished and not self.expects_segments:
+        lacks_rows = self.rows is not None and self.rows.end < self.next_segment_number
+        if not self.unpublished and not self.expects_segments and not lacks_rows:
             self._begin_stage(Stage.ASSEMBLE, [ASSEMBLE_TASK])
 
     def _slide_window(self) -> None:
@@ -121,9 +179,23 @@ class BroadcastJob(Job):
             del self.unpublished[number]
 
     def apply_outcome(self, task_name: str, outcome: Outcome, now: float) -> None:
+        is_live_task = self.is_live_task(task_name)
         super().apply_outcome(task_name, outcome, now)
-        if self.stage is Stage.LIVE and outcome["state"] == "done":
+        if self.stage is not Stage.LIVE or outcome["state"] != "done":
+            return
+
+        if reason := outcome.get("reason"):
+            consequence = "Its frames are black." if is_live_task else "Its rows have a gap."
+            self.function_note = f"{reason[:MAX_NOTE_LENGTH]} {consequence}"
+        if is_live_task:
+            self.video_done_at = now
             self._drop_rendition_if_behind()
+
+    def _note_done(self, task: Task, spent_s: float) -> None:
+        if self.rows and task["name"] in self.rows.unfinished:
+            self.rows.complete(task, spent_s)
+        else:
+            super()._note_done(task, spent_s)
 
     def _drop_rendition_if_behind(self) -> None:
         # Transcoded segments that wait for an earlier one do not count, because fewer renditions
@@ -141,7 +213,8 @@ class BroadcastJob(Job):
     def give_up_task(self, task_name: str, state: TaskState, reason: str | None) -> None:
         """Keeps one bad segment from failing the entire recording.
 
-        Instead of being given up, its task runs without input and leaves the segment empty.
+        Instead of being given up, its task runs without input and leaves the segment empty, or a
+        gap in the rows.
         """
         task = self.pending[task_name]
         if task["blocks"] or self.stage is Stage.LIVE:
@@ -155,10 +228,10 @@ class BroadcastJob(Job):
         return self.dropped_renditions if self.stage is Stage.LIVE else 0
 
     def estimate_live_cores(self, now: float) -> int:
-        if self.stage is not Stage.LIVE or self._is_idle_for(PAUSED_AFTER_S, now):
+        if self.stage is not Stage.LIVE or self._is_paused(now):
             return 0
         segment = self.newest_segment
-        if not segment or _is_final(segment["durations"]):
+        if not segment or is_final(segment["durations"]):
             return 1
 
         # A short segment before a pause costs about as much as a usual one.
@@ -167,6 +240,25 @@ class BroadcastJob(Job):
         # More segments than this never wait, because the playlist skips them.
         usable_cores = MAX_DELAY_S / duration_s
         return max(1, math.ceil(min(needed_cores, usable_cores)))
+
+    def estimate_cost_s(self, task: Task) -> float:
+        if self.rows and task["name"] in self.rows.unfinished:
+            return self.rows.estimate_cost_s(task)
+        return super().estimate_cost_s(task)
+
+    def estimate_following_s(self) -> float:
+        if not self.rows or self.stage is not Stage.LIVE:
+            return 0
+        unread_segments = self.next_segment_number - self.rows.end - len(self.rows.open_segments)
+        return max(0, unread_segments) * self.rows.estimate_cost_s()
+
+    def estimate_rows_s(self, horizon_s: float) -> float:
+        if not self.rows:
+            return 0
+        future_segments = horizon_s / USUAL_SEGMENT_S if self.expects_segments else 0
+        known_segments = len(self.rows.unfinished)
+        cost_s = self.rows.estimate_cost_s()
+        return (known_segments + future_segments) * cost_s + self.estimate_following_s()
 
     def has_urgent_update(self, claim: JobResult) -> bool:
         published = claim.get("live")
@@ -179,20 +271,20 @@ class BroadcastJob(Job):
             notes.append(DROPPED_NOTE.format("rendition"))
         elif self.dropped_renditions > 1:
             notes.append(DROPPED_NOTE.format(f"{self.dropped_renditions} renditions"))
+        if self.function_note:
+            notes.append(self.function_note)
 
         claim = super().to_claim(generation, stall)
-        claim["live"] = Live(
+        live = Live(
             first=self.window_end - len(self.window),
             segments=list(self.window),
             dropped_renditions=self.dropped_renditions,
             notes=notes,
         )
+        if self.rows:
+            live["rows"] = self.rows.to_progress()
+        claim["live"] = live
         return claim
-
-
-def _is_final(durations: Durations) -> bool:
-    """The final segment of a broadcast is the only one without video."""
-    return not durations["video_s"]
 
 
 def _sum_video_s(segments: Iterable[Segment]) -> float:

@@ -202,7 +202,7 @@ class Discovery:
 
         if "renditions" in plan["input"]:
             window = claim.get("live") if claim else None
-            return BroadcastJob(plan, plan["input"]["renditions"], window, self.loop.now)
+            return BroadcastJob(plan, plan["input"], window, self.loop.now)
 
         tasks = await self._read_tasks(job_id)
         done = await in_thread(self.store.list_names, keys.report(job_id, ""))

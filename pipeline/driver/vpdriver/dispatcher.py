@@ -166,7 +166,7 @@ class Dispatcher:
         request = Request(
             plan=job.plan,
             task=task,
-            nice=job.niceness,
+            nice=job.choose_niceness(name),
             dropped_renditions=job.renditions_to_drop,
             needs_all_tracks=not retries.may_degrade(failures),
         )

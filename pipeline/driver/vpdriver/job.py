@@ -84,6 +84,8 @@ class Job:
     block_timeout_s: float
     # A retry waits this long for a core on a worker on which the task has not failed.
     retry_patience_s: float
+    # Only a broadcast sets this, because its live tasks can then be arbitrarily slow.
+    has_transform = False
 
     def __init__(self, plan: Plan, now: float) -> None:
         """The constructor of a subclass must then begin the first stage."""
@@ -169,8 +171,7 @@ class Job:
         task = self.pending.pop(task_name)
         self._forget_failures(task_name)
         self.note_progress(now)
-        self.actual_s += outcome["spent_s"]
-        self.estimated_s += task["cost_s"]
+        self._note_done(task, outcome["spent_s"])
         self.follow_up_stages.extend(outcome["stages"])
         self.early_result = outcome.get("finished") or self.early_result
 
@@ -182,6 +183,10 @@ class Job:
         elif self.early_result:
             self.progress = 1 - len(self.pending) / self.stage_size
         self._advance()
+
+    def _note_done(self, task: Task, spent_s: float) -> None:
+        self.actual_s += spent_s
+        self.estimated_s += task["cost_s"]
 
     def add_failure(self, task_name: str, failure: Failure) -> None:
         self.consecutive_failures += 1
@@ -246,6 +251,15 @@ class Job:
     def busy_cores(self) -> int:
         return sum(len(attempts) for attempts in self.running.values())
 
+    def is_live_task(self, task_name: str) -> bool:
+        """Whether the viewers of a broadcast wait for this task."""
+        return False
+
+    @property
+    def live_cores(self) -> int:
+        """The number of busy cores that run live tasks."""
+        return sum(len(twins) for name, twins in self.running.items() if self.is_live_task(name))
+
     @property
     def unfinished(self) -> dict[str, Task]:
         """The tasks that count as waiting work. Follow-up stages count only once they begin."""
@@ -259,11 +273,11 @@ class Job:
         # Captions must not be preferred to the videos of other jobs.
         return backlog + NEAR_END_TASKS if self.early_result else backlog
 
-    @property
-    def niceness(self) -> int:
+    def choose_niceness(self, task_name: str) -> int:
         if self.is_batch:
             return BATCH_NICENESS
-        is_urgent = self.stage is Stage.LIVE or self.backlog <= NEAR_END_TASKS
+        is_near_end = self.stage is not Stage.LIVE and self.backlog <= NEAR_END_TASKS
+        is_urgent = self.is_live_task(task_name) or is_near_end
         return URGENT_NICENESS if is_urgent else NORMAL_NICENESS
 
     @property
@@ -285,7 +299,11 @@ class Job:
         return [min(max(cost_s, MIN_TASK_COST_S), MAX_TASK_COST_S) for cost_s in costs_s]
 
     def estimate_following_s(self) -> float:
-        """Estimates the CPU seconds of a batch's videos that will take this job's place."""
+        """Estimates the CPU seconds of work without tasks yet, such as a batch's next videos."""
+        return 0
+
+    def estimate_rows_s(self, horizon_s: float) -> float:
+        """Estimates the CPU seconds of the rows that a broadcast needs within the horizon."""
         return 0
 
     def estimate_live_cores(self, now: float) -> int:

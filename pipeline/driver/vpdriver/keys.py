@@ -118,6 +118,11 @@ def artifact(job: str, name: str) -> str:
     return f"work/{job}/out/{name}"
 
 
+# Holds the part of a broadcast's rows that belongs to one segment. It is written only once.
+def live_rows(job: str, name: str, segment: str) -> str:
+    return f"work/{job}/out/{name}.{segment}"
+
+
 # Holds one output file of a batch's job, which is delivered from there.
 def staged(job: str, name: str) -> str:
     return f"work/{job}/staged/{name}"

@@ -270,7 +270,9 @@ class Processor:
     def _estimate_work(self, job: Job, now: float) -> Work:
         if live_cores := job.estimate_live_cores(now):
             # Autoscaling provides one core for each `target_s` of work (docs/operating/scaling.md).
-            return Work(self.target_s * live_cores, live_cores)
+            rows_s = job.estimate_rows_s(self.target_s)
+            rows_cores = math.ceil(rows_s / self.target_s)
+            return Work(self.target_s * live_cores + rows_s, live_cores + rows_cores)
         if costs_s := job.estimate_costs_s():
             return Work(sum(costs_s) + job.estimate_following_s(), len(costs_s))
         return MIN_WORK

@@ -225,6 +225,8 @@ class Live(TypedDict):
     first: int
     # Sentences for the user.
     notes: list[str]
+    # Only a broadcast whose recipe has rows has this.
+    rows: NotRequired[RowsProgress | None]
     # The newest transcoded segments, oldest first.
     segments: list[Durations]
 
@@ -247,7 +249,8 @@ class Outcome(TypedDict):
     finished: NotRequired[Finished | None]
     # Whether the task has succeeded only by leaving out a track.
     is_degraded: NotRequired[bool]
-    # Why the task is not done. For `failed`, `fatal`, `crashed` and `hung`, users read it.
+    # Why the task is not done. For `failed`, `fatal`, `crashed` and `hung`, users read it. A
+    # live task that is done says here why its function has failed.
     reason: NotRequired[str | None]
     # The wall-clock time that the task took.
     spent_s: float
@@ -321,8 +324,12 @@ class PlannedBatch(TypedDict):
 class PlannedBroadcast(TypedDict):
     # The number of video renditions in its ladder.
     renditions: int
+    # With rows, this much video must follow a segment before their task can run.
+    rows_lookahead_s: NotRequired[float | None]
     # The id of the owner's stream.
     stream: str
+    # With a transform, this much video must follow a segment before it can be encoded.
+    transform_lookahead_s: NotRequired[float | None]
 
 
 # What the web app needs to know to present an output of the recipe.
@@ -375,12 +382,25 @@ class Request(TypedDict):
     task: Task
 
 
+# How far the rows of a broadcast are.
+@final
+class RowsProgress(TypedDict):
+    # All segments before the one with this number have their rows.
+    end: int
+    # Where those segments end on the timeline.
+    end_s: float
+    # How much more video has arrived.
+    lag_s: float
+
+
 # One segment of a broadcast. Live ingest writes the record once Kafka has the task's blocks.
 @final
 class Segment(TypedDict):
     durations: Durations
     # Sentences for the user about what the publisher sends.
     notes: list[str]
+    # This task makes the segment's rows, if the recipe has any and the segment has video.
+    rows: NotRequired[Task | None]
     task: Task
 
 
@@ -528,6 +548,7 @@ WarningCode = Literal[
     "loudness_missed",
     "no_captions",
     "live_input_lost",
+    "function_failed",
     "leftover_files"
 ]
 

@@ -10,7 +10,7 @@ from . import events, keys, stalls, tracing, validation
 from .broadcast import BroadcastJob
 from .dispatcher import Dispatcher
 from .ending import CANCELLED, Ending
-from .errors import Interrupted
+from .errors import Damaged, Interrupted
 from .event_loop import EventLoop, in_thread
 from .job import Job, Stage
 from .log import log
@@ -29,6 +29,8 @@ BATCH_WRITE_EVERY_S = 10.0
 POLL_SEGMENTS_EVERY_S = 1.0
 # After an outage many segments wait, and reading them all at once would delay the claim.
 MAX_SEGMENTS_PER_POLL = 50
+# Segments that are read again for lagging rows must not delay those that viewers wait for.
+MAX_LAGGING_SEGMENTS_PER_POLL = 8
 
 # Jobs that have run no task for this long only wait. They are maintained in turns, so that the
 # number of requests does not grow with them.
@@ -117,6 +119,7 @@ class Supervisor:
         """Does the reads and writes that are due for an active job, apart from its trace."""
         entry = self.registry.entries[job.id]
         await self._poll_segments(job)
+        await self._read_lagging_segments(job)
         if not job.ending and self.loop.now - entry.polled_at >= POLL_EVERY_S:
             await self._poll(job)
             entry.polled_at = self.loop.now
@@ -173,6 +176,20 @@ class Supervisor:
                 log("segments skipped", job=job.id, count=len(skipped))
                 self.dispatcher.cancel(job, skipped, self.loop.now)
         entry.segments_polled_at = -math.inf
+
+    async def _read_lagging_segments(self, job: Job) -> None:
+        if not isinstance(job, BroadcastJob):
+            return
+        for _ in range(MAX_LAGGING_SEGMENTS_PER_POLL):
+            number = job.lagging_segment_number
+            if number is None or job.ending:
+                return
+
+            key = keys.segment(job.id, str(number))
+            segment = await in_thread(validation.read, self.store, key, Segment)
+            if not segment:
+                raise Damaged(key, "it is missing")
+            job.add_segment_for_rows(segment)
 
     async def _read_next_segment(self, job: BroadcastJob) -> Segment | None:
         if job.ending or not job.expects_segments:

@@ -1,0 +1,117 @@
+"""The tasks of a broadcast whose recipe has rows or a transform."""
+
+from fakes import JOB, build_success
+from simulation import KEEPS_RUNNING, TARGET_S, LiveSimulation
+from vpdriver.rows import MAX_OPEN_SEGMENTS
+from vpdriver.transcoder import build_failure
+
+
+def list_rows_tasks(sim: LiveSimulation) -> list[int]:
+    names = [name for name in sim.started_tasks if name.startswith("rows-")]
+    return [int(name.removeprefix("rows-")) for name in names]
+
+
+def broadcast_for(sim: LiveSimulation, segments: int) -> None:
+    for _ in range(segments):
+        sim.send_segments()
+        sim.run_for(2, step_s=0.5)
+
+
+def test_slow_rows_lag_without_holding_up_the_video_and_none_is_skipped() -> None:
+    sim = LiveSimulation(rows_lookahead_s=0)
+    sim.outcomes["rows-1"] = KEEPS_RUNNING
+    broadcast_for(sim, 200)
+    assert sim.window == range(170, 200)
+    assert sim.read_result()["live"]["rows"] == {"end": 1, "end_s": 2, "lag_s": 398}
+    assert len(sim.broadcast.pending) <= MAX_OPEN_SEGMENTS
+
+    sim.send_segments(video_s=0)
+    sim.run_for(20)
+    assert "assemble" not in sim.started_tasks
+
+    del sim.outcomes["rows-1"]
+    sim.run_until(lambda: "assemble" in sim.started_tasks)
+    assert list_rows_tasks(sim) == list(range(200))
+
+
+def test_a_new_driver_goes_back_to_the_first_segment_without_rows() -> None:
+    sim = LiveSimulation(rows_lookahead_s=0)
+    sim.outcomes["rows-3"] = KEEPS_RUNNING
+    broadcast_for(sim, 6)
+
+    del sim.outcomes["rows-3"]
+    sim.start_driver(generation=6)
+    sim.started.clear()
+    broadcast_for(sim, 3)
+    sim.run_for(2)
+    # The blocks of new segments are announced, whereas the driver must poll for the older ones.
+    assert sorted(list_rows_tasks(sim)) == [3, 4, 5, 6, 7, 8]
+    assert sim.read_result()["live"]["rows"]["end"] >= 8
+
+
+def test_a_task_waits_for_the_later_segments_that_its_function_needs() -> None:
+    sim = LiveSimulation(rows_lookahead_s=3, transform_lookahead_s=0.1)
+    broadcast_for(sim, 2)
+    assert sim.started_tasks == ["live-0"]
+
+    sim.send_segments(has_arrived=False)
+    sim.run_for(3)
+    assert sim.started_tasks == ["live-0"]
+    assert sim.broadcast.pending["rows-0"]["blocks"] == [0, 1, 2]
+
+    sim.broadcast.add_blocks({2}, sim.now)
+    sim.send_segments(video_s=0)
+    assert sim.run_to_end()["state"] == "done"
+    assert list_rows_tasks(sim) == [0, 1, 2]
+
+
+def test_rows_give_their_core_to_a_segment_and_run_again() -> None:
+    sim = LiveSimulation(rows_lookahead_s=0)
+    sim.cores = 1
+    sim.outcomes["rows-0"] = KEEPS_RUNNING
+    broadcast_for(sim, 1)
+    sim.send_segments()
+    sim.run_for(5, step_s=0.5)
+    assert sim.started_tasks == ["live-0", "rows-0", "live-1", "rows-0"]
+    assert not sim.driver.registry.entries[JOB].failed_attempts
+
+
+def test_preempted_rows_leave_their_core_to_the_intake() -> None:
+    sim = LiveSimulation(rows_lookahead_s=0)
+    sim.cores = 1
+    sim.outcomes["rows-0"] = KEEPS_RUNNING
+    broadcast_for(sim, 1)
+    sim.send_segments(has_arrived=False)
+    sim.run_for(9, step_s=0.5)
+    assert sim.started_tasks == ["live-0", "rows-0"]
+    assert not sim.broadcast.running
+
+
+def test_the_demand_grows_with_the_measured_cost_of_rows_and_with_their_lag() -> None:
+    sim = LiveSimulation(rows_lookahead_s=0)
+    broadcast_for(sim, 2)
+    # The video needs one core, and rows that take 1 s for each segment need half of one.
+    assert sim.demand.work_s == 1.5 * TARGET_S
+
+    sim.outcomes |= {f"rows-{number}": KEEPS_RUNNING for number in range(200)}
+    broadcast_for(sim, 150)
+    assert sim.demand.work_s == 1.5 * TARGET_S + 150
+
+
+def test_a_failure_is_shown_and_rows_that_never_succeed_become_a_gap() -> None:
+    sim = LiveSimulation(rows_lookahead_s=0)
+    sim.outcomes["rows-0"] = {**build_success(), "reason": "The function own failed."}
+    sim.outcomes["rows-1"] = build_failure("exhausted", "no memory")
+    broadcast_for(sim, 2)
+    assert sim.read_result()["live"]["notes"] == ["The function own failed. Its rows have a gap."]
+
+    sim.run_until(lambda: list_rows_tasks(sim).count(1) == 7)
+    assert sim.latest_requests["rows-1"]["task"]["blocks"] == []
+
+
+def test_a_function_may_look_further_ahead_than_the_open_segments() -> None:
+    sim = LiveSimulation(rows_lookahead_s=2 * (MAX_OPEN_SEGMENTS + 10))
+    for _ in range(MAX_OPEN_SEGMENTS // 10 + 2):
+        sim.send_segments(10)
+        sim.run_for(2, step_s=0.5)
+    sim.run_until(lambda: "rows-0" in sim.started_tasks)
