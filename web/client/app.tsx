@@ -103,7 +103,7 @@ export function App() {
           <EditsForm />
           <Notices />
           <InProgress />
-          <Streams />
+          <Streams recipes={recipes.value} />
           {isEmpty && <Welcome />}
           <FinishedJobs />
         </main>

@@ -10,6 +10,7 @@ import { isCaptioning } from "./job.ts";
 import { EditsNote, FailedAttempts, Outcome, Results } from "./job-results.tsx";
 import { runAction } from "./notices.ts";
 import { ClosePlayer, getPlayback, openPreview, Player } from "./player.tsx";
+import { RowsWithoutPlayer } from "./rows.tsx";
 import { isOwn } from "./session.tsx";
 import { ShareButton, ShareNote } from "./share.tsx";
 import { ChunkBar, PercentBar } from "./progress-bars.tsx";
@@ -65,6 +66,7 @@ function OpenCard({ job }: { job: Job }) {
       </div>
       {job.live && !job.live.has_ended ? <LiveNotes job={job} /> : <Progress job={job} />}
       {(job.state === "queued" || job.state === "processing") && <WaitReason job={job} />}
+      {!hasPlayer && !job.outputs.length && <RowsWithoutPlayer job={job} />}
     </>
   );
 }

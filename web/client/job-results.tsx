@@ -13,6 +13,7 @@ import type { Result } from "./job.ts";
 import { copyText, runAction, showNotices } from "./notices.ts";
 import { OutputList, RowsButtons } from "./output-list.tsx";
 import { ClosePlayer, getPlayback, selectedPlayback } from "./player.tsx";
+import { RowsWithoutPlayer } from "./rows.tsx";
 import { isOwn } from "./session.tsx";
 import { ShareButton, ShareNote } from "./share.tsx";
 import { Thumbnails } from "./thumbnails.tsx";
@@ -117,6 +118,7 @@ export function Results({ job }: { job: Job }) {
         {isOwn(job) && isFinished(job) && <DeleteButton job={job} />}
       </div>
       <ShareNote job={job} />
+      {!media && <RowsWithoutPlayer job={job} />}
       {job.outputs.length > 1 && <OutputList result={result} />}
     </>
   );

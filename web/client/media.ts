@@ -2,6 +2,7 @@
 
 import type Hls from "hls.js";
 import type { HlsConfig, Loader, LoaderContext } from "hls.js";
+import { SEGMENT_OFFSET_S } from "../service/records.ts";
 
 /** A file that fails to play is retried this often, after 0, 1, 2… times `RETRY_STEP_MS`. */
 const MAX_ATTEMPTS = 6;
@@ -36,6 +37,8 @@ interface Options {
   audio?: string;
   /** It is called whenever the tracks change, except in Safari, which has its own menus. */
   onTracks: (tracks: Tracks) => void;
+  /** It gets what to add to the player's time for the job's. Safari cannot tell while live. */
+  onOffset?: (offsetS: number) => void;
 }
 
 /** Loads hls.js ahead of time, so that a preview starts sooner. */
@@ -48,9 +51,14 @@ export function loadMedia(element: HTMLMediaElement, source: string, options: Op
   // The style sheet hides the spinner of a video that waits for data.
   element.onwaiting = () => element.toggleAttribute("data-waiting", true);
   element.oncanplay = () => element.toggleAttribute("data-waiting", false);
-  return source.endsWith(".m3u8") && !isSafari
-    ? loadPlaylist(element, source, options)
-    : loadFile(element, source, options.seconds ?? 0);
+  if (source.endsWith(".m3u8") && !isSafari) return loadPlaylist(element, source, options);
+
+  if (!isLiveSource(source)) options.onOffset?.(0);
+  return loadFile(element, source, options.seconds ?? 0);
+}
+
+function isLiveSource(source: string): boolean {
+  return source.endsWith("/live/live.m3u8");
 }
 
 function loadFile(element: HTMLMediaElement, source: string, seconds: number): () => void {
@@ -79,7 +87,7 @@ function loadFile(element: HTMLMediaElement, source: string, seconds: number): (
 }
 
 function loadPlaylist(element: HTMLMediaElement, source: string, options: Options): () => void {
-  const isLive = source.endsWith("/live/live.m3u8");
+  const isLive = isLiveSource(source);
   let destroyPlayer: (() => void) | undefined;
   let reloadTimer: ReturnType<typeof setTimeout> | undefined;
   let isStopped = false;
@@ -92,6 +100,11 @@ function loadPlaylist(element: HTMLMediaElement, source: string, options: Option
     player.on(HlsPlayer.Events.AUDIO_TRACK_SWITCHING, reportTracks);
     player.on(HlsPlayer.Events.SUBTITLE_TRACKS_UPDATED, reportTracks);
     player.on(HlsPlayer.Events.SUBTITLE_TRACK_SWITCH, reportTracks);
+
+    // hls.js counts from the first segment of the playlist as it was when the player opened.
+    player.on(HlsPlayer.Events.INIT_PTS_FOUND, (_, { id, initPTS, timescale }) => {
+      if (id === "main") options.onOffset?.(initPTS / timescale - SEGMENT_OFFSET_S);
+    });
 
     let lastRetryUnixMs = 0;
     player.on(HlsPlayer.Events.ERROR, (_, { fatal, type }) => {

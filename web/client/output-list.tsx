@@ -20,7 +20,7 @@ export function OutputList({ result }: { result: Result }) {
   );
 }
 
-/** Offers what functions have found, which the web app cannot show. */
+/** Offers what functions have found as files. */
 export function RowsButtons({ result }: { result: Result }) {
   const outputs = result.outputs.filter((output) => output.kind === "rows");
   return (

@@ -10,6 +10,7 @@ import { formatPosition } from "./format.ts";
 import { findOutput, getOutputUrl, isCaptioning, toResult } from "./job.ts";
 import { loadMedia } from "./media.ts";
 import type { Tracks } from "./media.ts";
+import { Rows } from "./rows.tsx";
 import { TrackMenus } from "./tracks.tsx";
 
 interface Playback {
@@ -76,6 +77,7 @@ const findOtherPlayers = (own: HTMLMediaElement) =>
 function Media({ job, playback }: { job: Job; playback: Playback }) {
   const player = useRef<HTMLVideoElement>(null);
   const [tracks, onTracks] = useState<Tracks>();
+  const [offsetS, onOffset] = useState<number>();
   /** The result continues at the position where the preview has stopped. */
   const resumePosition = useRef(0);
   const isUserSelected = playback.seconds !== undefined;
@@ -95,7 +97,8 @@ function Media({ job, playback }: { job: Job; playback: Playback }) {
     const audio = tracks?.audio.names[tracks.audio.selected];
     const seconds = playback.seconds ?? resumePosition.current;
     onTracks(undefined);
-    const stop = loadMedia(element, playback.source, { seconds, audio, onTracks });
+    onOffset(undefined);
+    const stop = loadMedia(element, playback.source, { seconds, audio, onTracks, onOffset });
     return () => {
       resumePosition.current = element.currentTime;
       element.defaultPlaybackRate = element.playbackRate;
@@ -141,6 +144,13 @@ function Media({ job, playback }: { job: Job; playback: Playback }) {
     if (video.videoWidth) video.style.aspectRatio = `${video.videoWidth} / ${video.videoHeight}`;
   };
 
+  // An excerpt has a timeline of its own, on which rows have no place.
+  const result = toResult(job);
+  const isExcerpt = result.outputs.some(
+    (output) => output.kind === "excerpt" && getOutputUrl(result, output) === playback.source,
+  );
+  const screen = offsetS === undefined || isExcerpt ? undefined : { element: player, offsetS };
+
   return (
     <div class="player">
       {playback.isAudio ? (
@@ -152,10 +162,11 @@ function Media({ job, playback }: { job: Job; playback: Playback }) {
           poster={playback.poster}
           onLoadedMetadata={keepAspectRatio}
         >
-          <CaptionsTrack result={toResult(job)} />
+          <CaptionsTrack result={result} />
         </video>
       )}
       <TrackMenus tracks={tracks} />
+      <Rows job={job} screen={screen} />
       {job.playable_s && job.duration_s && job.playable_s < job.duration_s && (
         <p class="note">
           {formatPosition(job.playable_s)} of {formatPosition(job.duration_s)} can be played so far.

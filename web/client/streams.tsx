@@ -3,7 +3,7 @@
 
 import { signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
-import type { Stream, StreamList, StreamWithKey } from "../service/schema.ts";
+import type { Recipe, Stream, StreamList, StreamWithKey } from "../service/schema.ts";
 import { callApi } from "./api.ts";
 import { copyText, runAction } from "./notices.ts";
 
@@ -35,7 +35,7 @@ export function NewStreamButton() {
   );
 }
 
-export function Streams() {
+export function Streams({ recipes }: { recipes: Recipe[] }) {
   const { streams } = streamList.value;
   useEffect(() => {
     if (!streams.length) return undefined;
@@ -50,7 +50,7 @@ export function Streams() {
   return (
     <section aria-labelledby="streams">
       <h2 id="streams">Live streams</h2>
-      {isNaming.value && <NameForm />}
+      {isNaming.value && <NameForm recipes={recipes} />}
       {streams.map((stream) => (
         <StreamCard key={stream.id} stream={stream} />
       ))}
@@ -60,12 +60,22 @@ export function Streams() {
 
 const focus = (element: HTMLElement | null) => element?.focus();
 
-function NameForm() {
+function NameForm({ recipes }: { recipes: Recipe[] }) {
   const create = (event: SubmitEvent) => {
     event.preventDefault();
-    const name = String(new FormData(event.currentTarget as HTMLFormElement).get("name"));
-    void requestKey("/api/streams", { name });
+    const form = new FormData(event.currentTarget as HTMLFormElement);
+    const recipe = form.get("recipe") || undefined;
+    void requestKey("/api/streams", { name: form.get("name"), recipe });
   };
+
+  const listOptions = (canRunLive: boolean) =>
+    recipes
+      .filter((recipe) => recipe.can_run_live === canRunLive)
+      .map(({ name, summary }) => (
+        <option key={name} value={name}>
+          {summary}
+        </option>
+      ));
 
   return (
     <form onSubmit={create} class="create-form">
@@ -78,6 +88,12 @@ function NameForm() {
         aria-label="Name of the stream"
         autocomplete="off"
       />
+      <select name="recipe" aria-label="Recipe of the stream">
+        <option value="">Only the video</option>
+        {listOptions(true)}
+        {/* These can be chosen, so that the service tells the user what is wrong with them. */}
+        <optgroup label="Cannot run live">{listOptions(false)}</optgroup>
+      </select>
       <button class="primary">Create</button>
       <button type="button" onClick={() => (isNaming.value = false)}>
         Cancel
@@ -86,7 +102,7 @@ function NameForm() {
   );
 }
 
-function StreamCard({ stream: { id, name, notice } }: { stream: Stream }) {
+function StreamCard({ stream: { id, name, recipe, notice } }: { stream: Stream }) {
   const [pendingAction, setPendingAction] = useState<keyof typeof ACTION_LABELS>();
   const confirm = async () => {
     setPendingAction(undefined);
@@ -97,7 +113,9 @@ function StreamCard({ stream: { id, name, notice } }: { stream: Stream }) {
   const time = notice && new Date(notice.unix_ms);
   return (
     <article data-stream={id}>
-      <h3>{name}</h3>
+      <h3>
+        {name} {recipe && <small>with the recipe {recipe}</small>}
+      </h3>
       <p class={notice?.is_problem ? "warning" : ""}>
         {notice?.text ?? "Nobody has sent to it yet."}{" "}
         {time && (

@@ -166,6 +166,7 @@ async function handleRoute(context: Context, route: Route, options: AppOptions):
     s3Origin: options.s3Origins === "same" ? getOrigin(context) : undefined,
     parameter: (name) => context.req.param(name) ?? "",
     query: (name) => context.req.query(name),
+    holdMemory: (bytes) => context.get("request").holdMemory(bytes),
     body: body as never,
     audit,
   });

@@ -97,13 +97,16 @@ export function buildJob(records: Records): Job {
   };
 }
 
-function getLiveStatus({ submitted, result, closed }: Records): Job["live"] {
+function getLiveStatus({ submitted, plan, result, closed }: Records): Job["live"] {
   if (isUpload(submitted) || closed) return null;
   const live = result?.live;
+  const names = (plan?.outputs ?? []).filter(({ kind }) => kind === "rows").map(({ name }) => name);
+  const lag_s = Math.round(live?.rows?.lag_s ?? 0);
   return {
     is_playable: Boolean(live?.segments.length),
     has_ended: live ? hasEnded(live) : Boolean(result && result.state !== "processing"),
     notes: live?.notes ?? [],
+    ...(names.length ? { rows: { names, lag_s } } : {}),
   };
 }
 

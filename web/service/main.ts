@@ -15,6 +15,7 @@ import { log } from "./log.ts";
 import { Quota } from "./quota.ts";
 import { listAvailableRecipes } from "./recipes.ts";
 import { RecordStore } from "./record-store.ts";
+import { Rows } from "./rows.ts";
 import { Store } from "./s3.ts";
 import { readSettings, SettingsError } from "./settings.ts";
 import type { Settings } from "./settings.ts";
@@ -63,6 +64,7 @@ const app = createApp({
   watermarks: new Watermarks(store, buckets.results),
   actions,
   files: new JobFiles(store, index, buckets.results),
+  rows: new Rows(store, buckets.results),
   cluster,
   recipes: () => listAvailableRecipes(store, buckets),
   assets: await readAssets(path.join(import.meta.dirname, "client")),

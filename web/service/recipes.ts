@@ -6,6 +6,7 @@ import { RecordStore, refuseDamaged } from "./record-store.ts";
 import { DEFAULT_RECIPE, keys } from "./records.ts";
 import type { CatalogEntry } from "./records.ts";
 import type { Store } from "./s3.ts";
+import type { Recipe } from "./schema.ts";
 
 /**
  * Returns the default recipe first, and the others in the order of their names. Those with captions
@@ -31,4 +32,26 @@ export async function listAvailableRecipes(
   return [...byName.values()]
     .filter((recipe) => areCaptionsOn || !recipe.has_captions)
     .sort((a, b) => rank(a) - rank(b) || a.name.localeCompare(b.name));
+}
+
+export function findRecipe(available: CatalogEntry[], wanted: string): CatalogEntry {
+  const recipe = available.find(({ name }) => name === wanted);
+  if (recipe) return recipe;
+
+  const advice = `Choose one of: ${available.map(({ name }) => name).join(", ")}.`;
+  throw new ApiError(400, "recipe-unknown", `There is no recipe "${wanted}". ${advice}`);
+}
+
+/** Throws unless a stream can name this recipe. */
+export function checkLiveRecipe(available: CatalogEntry[], wanted: string): void {
+  const refusal = findRecipe(available, wanted).live_refusal;
+  if (!refusal) return;
+
+  // The catalog has the reason in the style of vpctl's errors.
+  const sentence = `${refusal.charAt(0).toUpperCase()}${refusal.slice(1)}.`;
+  throw new ApiError(400, "recipe-not-live", sentence);
+}
+
+export function describeRecipe({ name, summary, live_refusal }: CatalogEntry): Recipe {
+  return { name, summary, can_run_live: !live_refusal };
 }

@@ -3,13 +3,16 @@
 import { z } from "zod";
 import { ApiError } from "./api-error.ts";
 import { log } from "./log.ts";
-import { DEFINITIONS } from "./records/schemas.ts";
+import { DEFINITIONS as JOB_DEFINITIONS } from "./records/job-schemas.ts";
+import { DEFINITIONS as WEB_DEFINITIONS } from "./records/schemas.ts";
 import type { Closed, JobResult, Plan, RecordTypes, Submitted } from "./records.ts";
 import type { Store } from "./s3.ts";
 
 type JobRecords = { Submitted: Submitted; Plan: Plan; JobResult: JobResult; Closed: Closed };
 type Kind = keyof RecordTypes;
 type Schema<T> = z.ZodObject<{ [Field in keyof T]-?: z.ZodType<T[Field]> }>;
+
+const DEFINITIONS = { ...WEB_DEFINITIONS, ...JOB_DEFINITIONS };
 
 /** Each schema validates one kind of record, and fills in its defaults. */
 export const schemas = Object.fromEntries(

@@ -18,6 +18,7 @@ export const NAME_METADATA = "vp-name";
 export const RETRY_PREFIX = "retry-";
 export const BACKUP_DAYS = 30;
 export const LIVE_MASTER_PLAYLIST = "live.m3u8";
+export const SEGMENT_OFFSET_S = 10;
 export const LIVE_PREFIX = "live";
 export const LIVE_TARGET_DURATION_S = 3;
 
@@ -148,6 +149,8 @@ export interface Live {
   first: number;
   // Sentences for the user.
   notes: string[];
+  // Only a broadcast whose recipe has rows has this.
+  rows?: RowsProgress | null;
   // The newest transcoded segments, oldest first.
   segments: Durations[];
 }
@@ -222,8 +225,12 @@ export interface PlannedBatch {
 export interface PlannedBroadcast {
   // The number of video renditions in its ladder.
   renditions: number;
+  // With rows, this much video must follow a segment before their task can run.
+  rows_lookahead_s?: number | null;
   // The id of the owner's stream.
   stream: string;
+  // With a transform, this much video must follow a segment before it can be encoded.
+  transform_lookahead_s?: number | null;
 }
 
 // Where tasks get their input. The variants have no field in common, so their JSON needs no tag.
@@ -253,6 +260,16 @@ export interface PlannedUpload {
 // Why a job makes no progress. Code branches on this, and people read the job's `reason`.
 export type ReasonCode =
   "no_worker" | "failing" | "queued" | "slow" | "unplanned" | "unclosed" | "bug";
+
+// How far the rows of a broadcast are.
+export interface RowsProgress {
+  // All segments before the one with this number have their rows.
+  end: number;
+  // Where those segments end on the timeline.
+  end_s: number;
+  // How much more video has arrived.
+  lag_s: number;
+}
 
 // One track of the source, and what has become of it.
 export interface SourceTrack {
@@ -374,4 +391,5 @@ export type WarningCode =
   "loudness_missed" |
   "no_captions" |
   "live_input_lost" |
+  "function_failed" |
   "leftover_files";

@@ -11,7 +11,9 @@ import { isFinished } from "./job-state.ts";
 import type { FileResponse, JobFiles } from "./job-files.ts";
 import type { JobIndex } from "./job-index.ts";
 import type { Quota } from "./quota.ts";
+import { checkLiveRecipe, describeRecipe, findRecipe } from "./recipes.ts";
 import type { CatalogEntry } from "./records.ts";
+import type { Rows } from "./rows.ts";
 import type { Origin } from "./s3.ts";
 import {
   Cluster,
@@ -28,6 +30,7 @@ import {
   PartRequest,
   PartUrl,
   Recipe,
+  RowsPage,
   SharedVideo,
   StreamList,
   StreamWithKey,
@@ -48,6 +51,8 @@ export interface ApiRequest<Body> extends Caller {
   parameter: (name: string) => string;
   /** Returns a parameter of the query string. */
   query: (name: string) => string | undefined;
+  /** Counts what the handler keeps while it waits. It throws if the client holds too much. */
+  holdMemory: (bytes: number) => void;
   body: Body;
   s3Origin: Origin;
   audit: AuditedRequest;
@@ -72,6 +77,7 @@ export interface Services {
   uploads: Uploads;
   actions: JobActions;
   files: JobFiles;
+  rows: Rows;
   recipes: () => Promise<CatalogEntry[]>;
   cluster: ClusterWatcher;
   accounts: Accounts;
@@ -193,7 +199,7 @@ function defineTokenRoutes({ tokens }: Services): Route[] {
   ].map((route) => ({ ...route, requiresSession: true }));
 }
 
-function defineStreamRoutes({ streams, actions, files }: Services): Route[] {
+function defineStreamRoutes({ streams, actions, files, recipes }: Services): Route[] {
   return [
     defineRoute(
       "GET",
@@ -207,7 +213,11 @@ function defineStreamRoutes({ streams, actions, files }: Services): Route[] {
       "/api/streams",
       "Creates a live stream. Each broadcast that is sent to it becomes a job.",
       { body: NewStream, response: StreamWithKey },
-      (request) => streams.create(request, request.body),
+      async (request) => {
+        const { recipe } = request.body;
+        if (typeof recipe === "string") checkLiveRecipe(await recipes(), recipe);
+        return streams.create(request, request.body);
+      },
     ),
     defineRoute(
       "POST",
@@ -263,7 +273,7 @@ function defineInfoRoutes({ accounts, quota, recipes, cluster }: Services): Rout
       "/api/recipes",
       "The recipes for transcoding a video. The first one is the default.",
       { response: z.array(Recipe) },
-      async () => (await recipes()).map(({ name, summary }) => ({ name, summary })),
+      async () => (await recipes()).map(describeRecipe),
     ),
     defineRoute(
       "GET",
@@ -297,16 +307,7 @@ function defineUploadRoutes({ uploads, recipes, watermarks }: Services): Route[]
       "Begins an upload.",
       { body: NewUpload, response: Upload },
       async ({ owner, body }) => {
-        const available = await recipes();
-        const recipe = available.find(({ name }) => name === body.recipe);
-        if (!recipe) {
-          const advice = `Choose one of: ${available.map(({ name }) => name).join(", ")}.`;
-          throw new ApiError(
-            400,
-            "recipe-unknown",
-            `There is no recipe "${body.recipe}". ${advice}`,
-          );
-        }
+        const recipe = findRecipe(await recipes(), body.recipe);
         await watermarks.validateEdits(owner, body.edits);
         return uploads.begin(owner, body, recipe);
       },
@@ -370,7 +371,7 @@ function defineUploadRoutes({ uploads, recipes, watermarks }: Services): Route[]
   ];
 }
 
-function defineJobRoutes({ index, actions, files, accounts }: Services): Route[] {
+function defineJobRoutes({ index, actions, files, rows, accounts }: Services): Route[] {
   return [
     defineRoute(
       "GET",
@@ -434,6 +435,18 @@ function defineJobRoutes({ index, actions, files, accounts }: Services): Route[]
       async (request) => {
         const job = await actions.getForPlayback(request.owner, request.parameter("job"));
         return serveOutput(files, job, request);
+      },
+    ),
+    defineRoute(
+      "GET",
+      "/api/jobs/:job/rows/:file",
+      "The rows of a function, also while its broadcast runs. ?after=NEXT continues, and " +
+        "?after=latest begins near the end. In a finished job, ?from_s=T begins shortly before T.",
+      { response: RowsPage },
+      async ({ owner, parameter, query, holdMemory }) => {
+        const job = await actions.getForLivePlayback(owner, parameter("job"));
+        const request = { after: query("after") ?? "0", fromS: query("from_s"), holdMemory };
+        return rows.read(job, parameter("file"), request);
       },
     ),
     defineRoute(

@@ -176,6 +176,26 @@ export class Store {
     });
   }
 
+  /** Returns fewer bytes at the end of the object, and undefined if it does not exist. */
+  async readRange(
+    bucket: string,
+    key: string,
+    start: number,
+    length: number,
+  ): Promise<Buffer | undefined> {
+    const range = `bytes=${start}-${start + length - 1}`;
+    const command = new GetObjectCommand({ Bucket: bucket, Key: key, Range: range });
+    return ignoreNotFound(async () => {
+      try {
+        const response = await this.#client.send(command);
+        return Buffer.concat(await (response.Body as Readable).toArray());
+      } catch (error) {
+        if (getHttpStatus(error) === 416) return Buffer.alloc(0);
+        throw error;
+      }
+    });
+  }
+
   /** Reads the object together with its ETag, for a later `replace`. */
   async readVersion(
     bucket: string,

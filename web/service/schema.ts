@@ -92,6 +92,12 @@ export const Job = z.object({
       is_playable: z.boolean().describe("it can be played from /api/jobs/JOB/live/live.m3u8"),
       has_ended: z.boolean().describe("its recording is being made"),
       notes: z.array(z.string()).describe("sentences for the user"),
+      rows: z
+        .object({
+          names: z.array(z.string()).describe("each can be read from /api/jobs/JOB/rows/NAME"),
+          lag_s: z.number().describe("how much of the video has no rows yet"),
+        })
+        .optional(),
     })
     .nullable()
     .describe("set for the broadcast of a live stream until it is over"),
@@ -143,7 +149,19 @@ export const SharedVideo = z.object({
   expires_unix_ms: unixMs,
 });
 
-export const Recipe = z.object({ name: z.string(), summary: z.string() });
+export const Recipe = z.object({
+  name: z.string(),
+  summary: z.string(),
+  can_run_live: z.boolean().describe("a stream can name it"),
+});
+
+export const Row = z.looseObject({ time_s: z.number() });
+
+export const RowsPage = z.object({
+  rows: z.array(Row).describe("in time order. One with `vp_gap` stands for rows that are missing"),
+  next: z.string().describe("`?after=NEXT` gives the rows that follow, each exactly once"),
+  is_complete: z.boolean().describe("false: more rows exist, or will exist"),
+});
 
 export const Me = z.object({
   user: z.string(),
@@ -330,6 +348,8 @@ export type Output = z.infer<typeof Output>;
 export type JobState = z.infer<typeof JobState>;
 export type Job = z.infer<typeof Job>;
 export type SharedVideo = z.infer<typeof SharedVideo>;
+export type Row = z.infer<typeof Row>;
+export type RowsPage = z.infer<typeof RowsPage>;
 export type Recipe = z.infer<typeof Recipe>;
 export type JobPage = z.infer<typeof JobPage>;
 export type Upload = z.infer<typeof Upload>;

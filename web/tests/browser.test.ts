@@ -3,3 +3,4 @@
 
 import "./browser/uploads.ts";
 import "./browser/jobs.ts";
+import "./browser/rows.ts";

@@ -6,3 +6,4 @@ import "./browser/account.ts";
 import "./browser/jobs.ts";
 import "./browser/cluster.ts";
 import "./browser/timeline.ts";
+import "./browser/rows.ts";

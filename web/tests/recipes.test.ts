@@ -24,8 +24,8 @@ test("added recipes are offered, and override shipped ones", async () => {
   assert.deepEqual(
     recipes.filter(({ name }) => ["captions", "own", "web"].includes(name)),
     [
-      { name: "web", summary: "Mine" },
-      { name: "own", summary: "Mine" },
+      { name: "web", summary: "Mine", can_run_live: true },
+      { name: "own", summary: "Mine", can_run_live: true },
     ],
   );
 });

@@ -7,6 +7,7 @@ import { computeBroadcastJobId, computeUploadJobId } from "../service/ids.ts";
 import { keys } from "../service/records.ts";
 import type { Live } from "../service/records.ts";
 import { createApiClient } from "./support/api-client.ts";
+import { buildCatalog } from "./support/catalog.ts";
 import { buckets, startHarness, waitUntil } from "./support/harness.ts";
 
 const harness = await startHarness({}, { limits: { streams: 2 } });
@@ -25,6 +26,17 @@ test("streams need live ingest, have a limit, and only their owner has them", as
     JSON.stringify({ rtmp: "rtmps://h:443", srt: "srt://h:8890" }),
   );
   assert.equal((await create("two\nlines")).status, 400);
+
+  const stills = { name: "stills", summary: "", has_captions: false, version: "1" };
+  const catalog = buildCatalog([{ ...stills, live_refusal: "it makes a poster" }]);
+  await harness.put(buckets.cluster, keys.RECIPE_CATALOG, JSON.stringify(catalog));
+  const createWith = (recipe: string) =>
+    anna.request("POST", "/api/streams", { name: "a", recipe });
+  assert.match((await createWith("stills")).body.error, /^It makes a poster\.$/);
+  assert.equal((await createWith("unknown")).body.code, "recipe-unknown");
+  const withRecipe = (await createWith("hls")).body;
+  assert.equal((await anna.request("GET", "/api/streams")).body.streams[0].recipe, "hls");
+  await anna.request("DELETE", `/api/streams/${withRecipe.id}`);
 
   const { id, rtmp, srt } = (await create("talk")).body;
   const key = new URL(rtmp).searchParams.get("key")!;

@@ -3,6 +3,8 @@
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
+import { findBoxes, guessIntervalS } from "../client/boxes.ts";
+import { toRowEntry } from "../client/row-entries.ts";
 import { crc32 as nodeCrc32 } from "node:zlib";
 import { formatBytes, formatDayHeading, formatDuration, formatPosition } from "../client/format.ts";
 import { toColumns } from "../client/history-columns.ts";
@@ -243,4 +245,28 @@ test("a reason keeps its versions and times, but names no instance", () => {
     ),
     "7.1.2 at 0:01.5: worker-20261229-[host]-7078 [host] [host]",
   );
+});
+
+test("a box stays until the next frame of its function is due", () => {
+  const box = [0.1, 0.2, 0.3, 0.4];
+  const rows = [
+    { time_s: 1, box, label: "cat" },
+    { time_s: 1, box, label: "dog" },
+    { time_s: 1.5, label: "no box" },
+    { time_s: 4, box },
+  ].map(toRowEntry);
+  const listLabels = (timeS: number) =>
+    findBoxes(rows, timeS, guessIntervalS(rows)).map(({ label }) => label);
+  assert.deepEqual([0.9, 1.4, 1.6, 4.4, 4.7].map(listLabels), [[], ["cat", "dog"], [], [""], []]);
+});
+
+test("a box is cut to the frame, and anything but four ordered numbers is no box", () => {
+  const readBox = (box: unknown) => toRowEntry({ time_s: 0, box, label: 7 }).box;
+  const expected = { left: 0, top: 0.2, right: 0.5, bottom: 1, label: "7" };
+  assert.deepEqual(readBox([-0.1, 0.2, 0.5, 1.3]), expected);
+
+  const inPixels = [120, 40, 300, 200];
+  for (const box of [inPixels, [1, 1, 0, 0], [0, 0, 1], [0, 0, "1", 1], [0, 0, null, 1], "0011"]) {
+    assert.equal(readBox(box), undefined, JSON.stringify(box));
+  }
 });

@@ -81,6 +81,9 @@ export const keys = {
   // Holds an intermediate file, such as a media segment or a playlist of the preview.
   artifact: (job: string, name: string) =>
     `work/${job}/out/${name}`,
+  // Holds the part of a broadcast's rows that belongs to one segment. It is written only once.
+  live_rows: (job: string, name: string, segment: string) =>
+    `work/${job}/out/${name}.${segment}`,
   // Holds one output file of a batch's job, which is delivered from there.
   staged: (job: string, name: string) =>
     `work/${job}/staged/${name}`,

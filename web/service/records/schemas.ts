@@ -22,11 +22,6 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "required": ["name", "created_unix_ms", "expires_unix_ms"],
     "type": "object",
   },
-  "AudioSummary": {
-    "properties": {"duration_s": {"format": "double", "type": "number"}},
-    "required": ["duration_s"],
-    "type": "object",
-  },
   "AuditEntry": {
     "properties": {
       "action": {"type": "string"},
@@ -37,16 +32,6 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       "user": {"type": ["string", "null"]},
     },
     "required": ["action", "outcome", "details"],
-    "type": "object",
-  },
-  "Broadcast": {
-    "properties": {
-      "owner": {"type": "string"},
-      "started_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
-      "stream": {"type": "string"},
-      "title": {"type": "string"},
-    },
-    "required": ["owner", "stream", "title", "started_unix_ms"],
     "type": "object",
   },
   "CachedSum": {
@@ -69,34 +54,12 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
   "CatalogEntry": {
     "properties": {
       "has_captions": {"type": "boolean"},
+      "live_refusal": {"type": ["string", "null"]},
       "name": {"type": "string"},
       "summary": {"type": "string"},
       "version": {"type": "string"},
     },
     "required": ["name", "summary", "has_captions", "version"],
-    "type": "object",
-  },
-  "Closed": {
-    "properties": {
-      "audio": {"anyOf": [{"$ref": "#/$defs/AudioSummary"}, {"type": "null"}]},
-      "chunks": {"type": ["string", "null"]},
-      "closed_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
-      "cpu_s": {"format": "double", "type": ["number", "null"]},
-      "failed_attempts": {"items": {"$ref": "#/$defs/FailedAttempt"}, "type": "array"},
-      "generation": {"format": "uint64", "minimum": 0, "type": "integer"},
-      "job": {"$ref": "#/$defs/JobId"},
-      "live": {"anyOf": [{"$ref": "#/$defs/Live"}, {"type": "null"}]},
-      "outputs": {"default": [], "items": {"$ref": "#/$defs/Output"}, "type": "array"},
-      "playable_s": {"format": "double", "type": ["number", "null"]},
-      "progress": {"format": "double", "type": ["number", "null"]},
-      "reason": {"type": ["string", "null"]},
-      "reason_code": {"anyOf": [{"$ref": "#/$defs/ReasonCode"}, {"type": "null"}]},
-      "state": {"$ref": "#/$defs/State"},
-      "tracks": {"items": {"$ref": "#/$defs/SourceTrack"}, "type": "array"},
-      "video": {"anyOf": [{"$ref": "#/$defs/VideoSummary"}, {"type": "null"}]},
-      "warnings": {"items": {"$ref": "#/$defs/JobWarning"}, "type": "array"},
-    },
-    "required": ["job", "state", "generation", "closed_unix_ms"],
     "type": "object",
   },
   "ClusterStatus": {
@@ -140,24 +103,6 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "required": ["number", "zone", "answers"],
     "type": "object",
   },
-  "Durations": {
-    "properties": {
-      "audio_s": {"format": "double", "type": "number"},
-      "video_s": {"format": "double", "type": "number"},
-    },
-    "required": ["video_s", "audio_s"],
-    "type": "object",
-  },
-  "FailedAttempt": {
-    "properties": {
-      "attempt": {"format": "uint64", "minimum": 0, "type": "integer"},
-      "reason": {"type": "string"},
-      "task": {"type": "string"},
-      "worker": {"type": ["string", "null"]},
-    },
-    "required": ["task", "attempt", "reason"],
-    "type": "object",
-  },
   "Grant": {
     "properties": {
       "epoch": {"format": "uint64", "minimum": 0, "type": "integer"},
@@ -184,34 +129,6 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "required": ["user", "expires_unix_ms"],
     "type": "object",
   },
-  "JobId": {"type": "string"},
-  "JobResult": {
-    "properties": {
-      "audio": {"anyOf": [{"$ref": "#/$defs/AudioSummary"}, {"type": "null"}]},
-      "chunks": {"type": ["string", "null"]},
-      "cpu_s": {"format": "double", "type": ["number", "null"]},
-      "failed_attempts": {"items": {"$ref": "#/$defs/FailedAttempt"}, "type": "array"},
-      "generation": {"format": "uint64", "minimum": 0, "type": "integer"},
-      "job": {"$ref": "#/$defs/JobId"},
-      "live": {"anyOf": [{"$ref": "#/$defs/Live"}, {"type": "null"}]},
-      "outputs": {"default": [], "items": {"$ref": "#/$defs/Output"}, "type": "array"},
-      "playable_s": {"format": "double", "type": ["number", "null"]},
-      "progress": {"format": "double", "type": ["number", "null"]},
-      "reason": {"type": ["string", "null"]},
-      "reason_code": {"anyOf": [{"$ref": "#/$defs/ReasonCode"}, {"type": "null"}]},
-      "state": {"$ref": "#/$defs/State"},
-      "tracks": {"items": {"$ref": "#/$defs/SourceTrack"}, "type": "array"},
-      "video": {"anyOf": [{"$ref": "#/$defs/VideoSummary"}, {"type": "null"}]},
-      "warnings": {"items": {"$ref": "#/$defs/JobWarning"}, "type": "array"},
-    },
-    "required": ["job", "state", "generation"],
-    "type": "object",
-  },
-  "JobWarning": {
-    "properties": {"code": {"$ref": "#/$defs/WarningCode"}, "message": {"type": "string"}},
-    "required": ["code", "message"],
-    "type": "object",
-  },
   "Lifecycle": {
     "oneOf": [
       {"enum": ["ready"], "type": "string"},
@@ -220,24 +137,9 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       {"const": "fenced", "type": "string"},
     ],
   },
-  "Live": {
-    "properties": {
-      "dropped_renditions": {"format": "uint", "minimum": 0, "type": "integer"},
-      "first": {"format": "uint64", "minimum": 0, "type": "integer"},
-      "notes": {"items": {"type": "string"}, "type": "array"},
-      "segments": {"items": {"$ref": "#/$defs/Durations"}, "type": "array"},
-    },
-    "required": ["first", "segments", "dropped_renditions", "notes"],
-    "type": "object",
-  },
   "LiveIngest": {
     "properties": {"rtmp": {"type": "string"}, "srt": {"type": "string"}},
     "required": ["rtmp", "srt"],
-    "type": "object",
-  },
-  "Location": {
-    "properties": {"bucket": {"type": "string"}, "prefix": {"type": "string"}},
-    "required": ["bucket", "prefix"],
     "type": "object",
   },
   "NodeStatus": {
@@ -284,92 +186,6 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     },
     "required": ["since_unix_ms", "jobs"],
     "type": "object",
-  },
-  "Output": {
-    "properties": {
-      "bytes": {"format": "uint64", "minimum": 0, "type": "integer"},
-      "content_type": {"type": "string"},
-      "key": {"type": "string"},
-      "language": {"type": ["string", "null"]},
-      "name": {"type": "string"},
-      "part_bytes": {"format": "uint64", "minimum": 0, "type": ["integer", "null"]},
-      "sha256": {"type": "string"},
-    },
-    "required": ["name", "key", "bytes", "sha256", "content_type"],
-    "type": "object",
-  },
-  "Period": {
-    "properties": {
-      "end_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
-      "start_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
-    },
-    "required": ["start_unix_ms", "end_unix_ms"],
-    "type": "object",
-  },
-  "Plan": {
-    "properties": {
-      "batch": {"anyOf": [{"$ref": "#/$defs/PlannedBatch"}, {"type": "null"}]},
-      "destination": {"anyOf": [{"$ref": "#/$defs/Location"}, {"type": "null"}]},
-      "duration_s": {"format": "double", "type": ["number", "null"]},
-      "input": {"$ref": "#/$defs/PlannedInput"},
-      "job": {"$ref": "#/$defs/JobId"},
-      "outputs": {"items": {"$ref": "#/$defs/PlannedOutput"}, "type": "array"},
-      "owner": {"type": "string"},
-      "planning": {"anyOf": [{"$ref": "#/$defs/Period"}, {"type": "null"}]},
-      "sample_factor": {"format": "double", "type": ["number", "null"]},
-      "spec": {},
-    },
-    "required": ["job", "owner", "input", "outputs", "spec"],
-    "type": "object",
-  },
-  "PlannedBatch": {
-    "properties": {
-      "following": {"format": "uint64", "minimum": 0, "type": "integer"},
-      "id": {"type": "string"},
-    },
-    "required": ["id", "following"],
-    "type": "object",
-  },
-  "PlannedBroadcast": {
-    "properties": {
-      "renditions": {"format": "uint", "minimum": 0, "type": "integer"},
-      "stream": {"type": "string"},
-    },
-    "required": ["stream", "renditions"],
-    "type": "object",
-  },
-  "PlannedInput": {
-    "anyOf": [{"$ref": "#/$defs/PlannedUpload"}, {"$ref": "#/$defs/PlannedBroadcast"}],
-  },
-  "PlannedOutput": {
-    "properties": {
-      "columns": {"format": "uint32", "minimum": 0, "type": ["integer", "null"]},
-      "kind": {"type": "string"},
-      "name": {"type": "string"},
-      "rows": {"format": "uint32", "minimum": 0, "type": ["integer", "null"]},
-    },
-    "required": ["name", "kind"],
-    "type": "object",
-  },
-  "PlannedUpload": {
-    "properties": {
-      "block_bytes": {"format": "uint64", "minimum": 0, "type": "integer"},
-      "block_sha256": {"items": {"type": "string"}, "type": "array"},
-      "object": {"$ref": "#/$defs/Upload"},
-    },
-    "required": ["object", "block_bytes", "block_sha256"],
-    "type": "object",
-  },
-  "ReasonCode": {
-    "oneOf": [
-      {"const": "no_worker", "type": "string"},
-      {"const": "failing", "type": "string"},
-      {"const": "queued", "type": "string"},
-      {"const": "slow", "type": "string"},
-      {"const": "unplanned", "type": "string"},
-      {"const": "unclosed", "type": "string"},
-      {"const": "bug", "type": "string"},
-    ],
   },
   "Removal": {
     "properties": {"delete_videos": {"default": false, "type": "boolean"}},
@@ -418,17 +234,6 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "required": ["name", "healthy"],
     "type": "object",
   },
-  "SourceTrack": {
-    "properties": {
-      "description": {"type": "string"},
-      "explanation": {"type": "string"},
-      "index": {"format": "uint", "minimum": 0, "type": "integer"},
-      "usage": {"$ref": "#/$defs/TrackUse"},
-    },
-    "required": ["index", "description", "usage", "explanation"],
-    "type": "object",
-  },
-  "State": {"enum": ["processing", "done", "failed", "cancelled"], "type": "string"},
   "StatusEvent": {
     "properties": {
       "code": {"type": "string"},
@@ -446,44 +251,15 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       "grant": {"$ref": "#/$defs/Grant"},
       "key_sha256": {"type": "string"},
       "name": {"type": "string"},
+      "recipe": {"type": ["string", "null"]},
       "srt_passphrase": {"type": "string"},
     },
     "required": ["name", "key_sha256", "srt_passphrase", "grant", "created_unix_ms"],
     "type": "object",
   },
   "StreamOptions": {
-    "properties": {"name": {"type": "string"}},
+    "properties": {"name": {"type": "string"}, "recipe": {"type": ["string", "null"]}},
     "required": ["name"],
-    "type": "object",
-  },
-  "Submitted": {
-    "anyOf": [{"$ref": "#/$defs/Upload"}, {"$ref": "#/$defs/Broadcast"}],
-    "properties": {
-      "edits": {"type": ["string", "null"]},
-      "file_name": {"type": ["string", "null"]},
-      "job": {"$ref": "#/$defs/JobId"},
-      "recipe": {"type": "string"},
-      "recipe_version": {"type": ["string", "null"]},
-      "submitted_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
-      "upload_ms": {"format": "uint64", "minimum": 0, "type": ["integer", "null"]},
-    },
-    "required": ["job", "recipe", "submitted_unix_ms"],
-    "type": "object",
-  },
-  "TrackUse": {
-    "oneOf": [
-      {"enum": ["kept", "left_out"], "type": "string"},
-      {"const": "joined", "type": "string"},
-    ],
-  },
-  "Upload": {
-    "properties": {
-      "bucket": {"type": "string"},
-      "etag": {"type": "string"},
-      "key": {"type": "string"},
-      "size": {"format": "uint64", "minimum": 0, "type": "integer"},
-    },
-    "required": ["bucket", "key", "etag", "size"],
     "type": "object",
   },
   "User": {
@@ -515,34 +291,6 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       "streams": {"default": 3, "format": "uint32", "minimum": 0, "type": "integer"},
     },
     "type": "object",
-  },
-  "VideoSummary": {
-    "properties": {
-      "duration_s": {"format": "double", "type": "number"},
-      "frames": {"format": "uint64", "minimum": 0, "type": "integer"},
-    },
-    "required": ["frames", "duration_s"],
-    "type": "object",
-  },
-  "WarningCode": {
-    "oneOf": [
-      {"const": "truncated", "type": "string"},
-      {"const": "damaged_track", "type": "string"},
-      {"const": "damaged_timestamps", "type": "string"},
-      {"const": "programs_left_out", "type": "string"},
-      {"const": "video_left_out", "type": "string"},
-      {"const": "audio_left_out", "type": "string"},
-      {"const": "subtitles_left_out", "type": "string"},
-      {"const": "too_many_tracks", "type": "string"},
-      {"const": "channels_guessed", "type": "string"},
-      {"const": "dolby_vision", "type": "string"},
-      {"const": "alpha_ignored", "type": "string"},
-      {"const": "closed_captions_lost", "type": "string"},
-      {"const": "loudness_missed", "type": "string"},
-      {"const": "no_captions", "type": "string"},
-      {"const": "live_input_lost", "type": "string"},
-      {"const": "leftover_files", "type": "string"},
-    ],
   },
   "WebSettings": {
     "additionalProperties": false,

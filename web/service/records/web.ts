@@ -48,6 +48,8 @@ export interface Catalog {
 // The current version of a recipe, and what a menu needs to know about it.
 export interface CatalogEntry {
   has_captions: boolean;
+  // Why a stream cannot name the recipe, if that is so.
+  live_refusal?: string | null;
   name: string;
   summary: string;
   // The SHA-256 under which the recipe's source is stored.
@@ -236,6 +238,8 @@ export interface Stream {
   key_sha256: string;
   // Name of the stream, which its recordings also get
   name: string;
+  // Recipe of its broadcasts, which may have an HLS ladder, rows and a transform
+  recipe?: string | null;
   // This secret is stored as it is, because SRT's keys are derived from it. It is replaced
   // together with the key.
   srt_passphrase: string;
@@ -245,6 +249,8 @@ export interface Stream {
 export interface StreamOptions {
   // Name of the stream, which its recordings also get
   name: string;
+  // Recipe of its broadcasts, which may have an HLS ladder, rows and a transform
+  recipe?: string | null;
 }
 
 // An account. An owner of videos who has no record counts as one with the defaults.
