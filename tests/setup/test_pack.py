@@ -3,8 +3,11 @@
 import os
 import subprocess
 import sys
+import sysconfig
 import tarfile
+import threading
 import zipfile
+from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
@@ -13,9 +16,10 @@ SCRIPT = Path(__file__).resolve().parents[2] / "pipeline/python/archives/pack.py
 # No machine that runs this test has this version.
 WORKERS_PYTHON = "3.40"
 WHEEL_TAG = "cp340-cp340-manylinux_2_28_x86_64"
+WRONG_HASH = "--hash=sha256:" + "0" * 64
 
 
-def write_wheel(name: str, metadata: str) -> None:
+def write_wheel(name: str, metadata: str, size_mb: int = 0) -> None:
     files = {
         "METADATA": f"Metadata-Version: 2.1\nName: {name}\nVersion: 1\n{metadata}\n",
         "WHEEL": f"Wheel-Version: 1.0\nTag: {WHEEL_TAG}\n",
@@ -23,7 +27,7 @@ def write_wheel(name: str, metadata: str) -> None:
         "RECORD": "",
     }
     with zipfile.ZipFile(f"{name}-1-{WHEEL_TAG}.whl", "w") as wheel:
-        wheel.writestr(f"{name}.py", "")
+        wheel.writestr(f"{name}.py", bytes(size_mb * 1_000_000))
         for file, text in files.items():
             wheel.writestr(f"{name}-1.dist-info/{file}", text)
 
@@ -33,9 +37,46 @@ def work_in_empty_directory(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PIP_NO_INDEX", "1")
     monkeypatch.setenv("PIP_FIND_LINKS", str(tmp_path))
+    # This has the pinned pip, which the script would otherwise download.
+    monkeypatch.setenv("PYTHONPATH", sysconfig.get_path("purelib"))
     write_wheel("numpy", "Requires-Dist: small_helper")
     write_wheel("small_helper", f"Requires-Python: >={WORKERS_PYTHON}")
     Path("function").mkdir()
+
+
+class IndexHandler(SimpleHTTPRequestHandler):
+    """Serves the working directory, also in ranges, and counts the bytes of the wheels it sends."""
+
+    def end_headers(self) -> None:
+        self.send_header("Accept-Ranges", "bytes")
+        super().end_headers()
+
+    def do_GET(self) -> None:
+        if not self.path.endswith(".whl"):
+            return super().do_GET()
+
+        wheel = Path(self.translate_path(self.path))
+        whole = f"bytes=0-{wheel.stat().st_size - 1}"
+        first, last = map(int, self.headers.get("Range", whole).removeprefix("bytes=").split("-"))
+        with wheel.open("rb") as file:
+            file.seek(first)
+            body = file.read(last + 1 - first)
+
+        self.server.sent_bytes += len(body)
+        self.send_response(206 if "Range" in self.headers else 200)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+
+@pytest.fixture
+def index(work_in_empty_directory, monkeypatch):
+    with ThreadingHTTPServer(("127.0.0.1", 0), IndexHandler) as server:
+        server.sent_bytes = 0
+        monkeypatch.setenv("PIP_FIND_LINKS", f"http://127.0.0.1:{server.server_port}/")
+        threading.Thread(target=server.serve_forever).start()
+        yield server
+        server.shutdown()
 
 
 def pack(requirements: str, cache: str = "cache") -> subprocess.CompletedProcess[str]:
@@ -82,6 +123,26 @@ def test_what_is_not_pinned_is_refused(requirements, advice):
     result = pack(requirements)
     assert result.returncode == 1 and advice in result.stderr
     assert not list(Path("cache").rglob("*.tar.gz"))
+
+
+@pytest.mark.parametrize("hashes", ["", WRONG_HASH], ids=["plain", "hashed"])
+def test_missing_pins_and_a_large_download_are_reported_before_downloading(index, hashes):
+    write_wheel("torch", "Requires-Dist: nvidia-cublas", size_mb=10)
+    write_wheel("nvidia_cublas", "", size_mb=200)
+
+    result = pack("".join(f"{name}==1 {hashes}\n" for name in ["numpy", "small_helper", "torch"]))
+    # pytest keeps its temporary directories, and this file is large.
+    Path(f"nvidia_cublas-1-{WHEEL_TAG}.whl").unlink()
+
+    assert result.returncode == 1
+    assert "a download of 210 MB.\nThey include CUDA" in result.stderr
+    assert result.stderr.endswith("Add to requirements.txt:\nnvidia_cublas==1\n")
+    assert 0 < index.sent_bytes < 1_000_000
+
+
+def test_a_wheel_with_another_hash_is_refused():
+    result = pack(f"numpy==1 {WRONG_HASH}\nsmall_helper==1 {WRONG_HASH}")
+    assert result.returncode == 1 and "DO NOT MATCH THE HASHES" in result.stderr
 
 
 def test_a_link_is_refused():

@@ -14,7 +14,7 @@ import contextlib
 import fcntl
 import gzip
 import hashlib
-import importlib.metadata
+import json
 import os
 import platform
 import re
@@ -22,8 +22,11 @@ import shutil
 import subprocess
 import sys
 import tarfile
+import urllib.request
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import NamedTuple
 
 CAPTIONS = Path(__file__).resolve().parents[1] / "captions"
 SPEECH_REQUIREMENTS = CAPTIONS / "requirements.txt"
@@ -40,7 +43,20 @@ PIN = re.compile(
     r"""(?P<marker> ?;[\w.'"<>=!~() ]+)?( --hash=sha256:[0-9a-f]{64})*"""
 )
 INDEX_OPTION = re.compile(r"--(extra-)?index-url[ =]https?://[^\s$\\]+")
+# The pip that comes with Debian 12's Python would download every wheel even in a dry run.
+# pipeline/driver/requirements-test.in must have the same version.
+PIP = "pip==26.3.1 --hash=sha256:5a08f47025d7d2502ca1434017098ba9ad26ab253cbfde8065aa4accc0d22afb"
 LARGE_FILES_BYTES = 100_000_000
+LARGE_DOWNLOAD_BYTES = 200_000_000
+CUDA_ADVICE = """\
+They include CUDA, which is of no use, because functions run on the CPU. For PyTorch, pin
+torch==VERSION+cpu, and add a line `--extra-index-url URL` with its index of CPU builds."""
+
+
+class Wheel(NamedTuple):
+    name: str
+    version: str
+    url: str
 
 
 def run(*command: str | Path, **variables: str) -> None:
@@ -123,29 +139,69 @@ def install(requirements: list[str], python: str, directory: Path) -> None:
     venv = directory.with_name("venv")
     # `-I` keeps Python from importing modules of the working directory.
     run(sys.executable, "-I", "-m", "venv", venv)
-    listing = directory.with_name("requirements.txt")
-    listing.write_text("\n".join(requirements))
+    run_pip(venv, [PIP])
 
-    options = ["--quiet", "--no-compile", "--only-binary", ":all:", "--python-version", python]
+    options = ["--target", str(directory), "--python-version", python]
     options += [f"--platform={name}_{platform.machine()}" for name in PLATFORMS]
-    if python != OWN_PYTHON:
-        # Debian 12's pip checks this against its own version despite `--python-version`.
-        options.append("--ignore-requires-python")
-    target = ("--target", directory, "--requirement", listing)
-    # pip would take `a==1.zip` for a source package if the working directory had such a file.
-    with contextlib.chdir(venv):
-        run(venv / "bin/pip", "--disable-pip-version-check", "install", *options, *target)
+    wheels = resolve(venv, requirements, options)
+    # This comes first, so that nobody pins all of CUDA only to learn that it is of no use.
+    announce_large_download(wheels)
+    require_all_pinned(requirements, wheels)
 
-    require_all_pinned(requirements, directory)
+    run_pip(venv, requirements, *options)
     remove_scripts(directory)
 
 
-def require_all_pinned(requirements: list[str], directory: Path) -> None:
+def run_pip(venv: Path, requirements: list[str], *options: str) -> None:
+    (venv / "requirements.txt").write_text("\n".join(requirements))
+    command = [venv / "bin/pip", "--disable-pip-version-check", "install", "--quiet"]
+    command += ["--no-compile", "--only-binary", ":all:", "--requirement", "requirements.txt"]
+    # pip would take `a==1.zip` for a source package if the working directory had such a file.
+    with contextlib.chdir(venv):
+        run(*command, *options)
+
+
+def resolve(venv: Path, requirements: list[str], options: list[str]) -> list[Wheel]:
+    """Lists the wheels that pip would install, for which it reads only their metadata."""
+    # To check a hash, pip would need the whole wheel.
+    without_hashes = [line.partition(" --hash")[0] for line in requirements]
+    # If an index does not serve the metadata separately, `fast-deps` reads it with range requests.
+    # A second `--quiet` hides the warning that this feature is experimental.
+    dry_run = ["--dry-run", "--use-feature=fast-deps", "--quiet", "--report", "report.json"]
+    run_pip(venv, without_hashes, *options, *dry_run)
+
+    report = json.loads((venv / "report.json").read_bytes())
+    return [
+        Wheel(item["metadata"]["name"], item["metadata"]["version"], item["download_info"]["url"])
+        for item in report["install"]
+    ]
+
+
+def fetch_size(wheel: Wheel) -> int:
+    """Returns 0 if the index does not tell, for example because it wants pip's credentials."""
+    request = urllib.request.Request(wheel.url, method="HEAD")
+    try:
+        with urllib.request.urlopen(request, timeout=5) as response:
+            return int(response.headers.get("Content-Length", 0))
+    except OSError:
+        return 0
+
+
+def announce_large_download(wheels: list[Wheel]) -> None:
+    with ThreadPoolExecutor() as pool:
+        total_bytes = sum(pool.map(fetch_size, wheels))
+    if total_bytes > LARGE_DOWNLOAD_BYTES:
+        print(f"The packages are a download of {total_bytes / 1e6:,.0f} MB.", file=sys.stderr)
+        if any(normalize_name(wheel.name).startswith("nvidia-") for wheel in wheels):
+            print(CUDA_ADVICE, file=sys.stderr)
+
+
+def require_all_pinned(requirements: list[str], wheels: list[Wheel]) -> None:
     pinned = index_by_name(requirements)
     missing = sorted(
-        f"{package.name}=={package.version}"
-        for package in importlib.metadata.distributions(path=[str(directory)])
-        if normalize_name(package.name) not in pinned
+        f"{wheel.name}=={wheel.version}"
+        for wheel in wheels
+        if normalize_name(wheel.name) not in pinned
     )
     if missing:
         sys.exit("\n".join(["Dependencies must be pinned too. Add to requirements.txt:", *missing]))
@@ -227,7 +283,7 @@ def pack_function(directory: str, archive: str, python: str = SYSTEM_PYTHON) -> 
     size = Path(archive).stat().st_size
     if size > LARGE_FILES_BYTES:
         note = f"the function has {size / 1e6:.0f} MB of files, and the largest is {largest.name}"
-        print(f"{note}; keep videos and outputs in another directory", file=sys.stderr)
+        print(f"{note}; every worker gets them, so keep only code and models there", file=sys.stderr)
     return [*pack_packages(directory, python), Path(archive)]
 
 
