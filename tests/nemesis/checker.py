@@ -1,6 +1,7 @@
 """Checks what a run has observed, without I/O. Each check yields a sentence for each violation."""
 
 import itertools
+import json
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -96,11 +97,55 @@ def check_stream(name: str, connections: list[range], recordings: list[Recording
     reported = (
         _sum_reported(r"lacks (\d+) frame", recordings)
         + _sum_reported(r"(\d+) frames? could not be decoded", recordings)
-        + _sum_reported(r"(\d+) (?:segment|part)", recordings) * MAX_SEGMENT_FRAMES
+        # "1 of 5 segments" is about the rows, and so excuses no frame.
+        + _sum_reported(r"(?<!\d of )\b(\d+) (?:segment|part)", recordings) * MAX_SEGMENT_FRAMES
     )
     if len(missing) > reported:
         place = f"between {missing[0]} and {missing[-1]} of {connections}"
         yield f"{subject} lacks {len(missing)} frames {place}, but reports {reported}."
+
+
+@dataclass(frozen=True)
+class Rows:
+    """The output of a function that yields one row for each frame of a broadcast."""
+
+    published: bytes
+    # This is what all runs of the follower have written, and how the last one has ended.
+    followed: bytes
+    exit_code: int
+
+
+def check_rows(recording: Recording, rows: Rows) -> Iterator[str]:
+    subject = f"The rows of {recording.job}"
+    if rows.exit_code != 0:
+        yield f"{subject} have a follower that ends with the code {rows.exit_code}."
+    if rows.followed != rows.published:
+        pairs = itertools.zip_longest(rows.followed, rows.published)
+        position = next(index for index, (own, other) in enumerate(pairs) if own != other)
+        sizes = f"{len(rows.followed)} followed and {len(rows.published)} published bytes"
+        yield f"{subject} have {sizes}, which differ from byte {position} on."
+
+    try:
+        parsed = [json.loads(line) for line in rows.published.splitlines()]
+    except ValueError:
+        yield f"{subject} are not JSON Lines."
+        return
+
+    times_s = [row["time_s"] for row in parsed]
+    if times_s != sorted(set(times_s)):
+        yield f"{subject} are out of order, or repeated."
+    if not all("unix_ms" in row for row in parsed):
+        yield f"{subject} lack the wall-clock time."
+
+    # A gap stands for at most one segment, and `sum_up_function_failures` in vp-media counts those.
+    gaps = sum("vp_gap" in row for row in parsed)
+    reported_gaps = _sum_reported(r"`vp_gap` in (\d+) of", [recording])
+    missing = len(recording.frames) - (len(parsed) - gaps)
+    if gaps > reported_gaps:
+        yield f"{subject} have {gaps} gaps, but the job reports {reported_gaps}."
+    if not 0 <= missing <= gaps * MAX_SEGMENT_FRAMES:
+        counts = f"{len(parsed) - gaps} rows and {gaps} gaps"
+        yield f"{subject} are {counts} for {len(recording.frames)} frames."
 
 
 @dataclass(frozen=True)

@@ -9,6 +9,7 @@ from checker import check_leaks
 from common import note
 from faults import FAULTS, Missed, after
 from files import Files
+from followers import add_recipe
 from inventory import take_inventory
 from pauses import Episode, Span
 from processes import repeat
@@ -37,6 +38,8 @@ class Nemesis:
         self.count = count
         self.files = Files(target)
         self.has_live = bool(target.list_slots("live"))
+        if self.has_live:
+            add_recipe(target.region)
         self.streams: list[Stream] = []
         self.episodes: list[Episode] = []
         self.injected = 0
@@ -79,12 +82,13 @@ class Nemesis:
             load.enter_context(repeat(self.files.start_batch_unless_busy, BATCH_EVERY_S))
             while self.injected < self.count:
                 is_broadcast_over = after(BROADCAST_S)
-                with self._broadcast():
+                with self._broadcast(load):
                     while self.injected < self.count and not is_broadcast_over():
                         self._run_episode()
 
     @contextlib.contextmanager
-    def _broadcast(self) -> Iterator[None]:
+    def _broadcast(self, load: contextlib.ExitStack) -> Iterator[None]:
+        """The followers last as long as `load`, so that they reach the final file during faults."""
         if not self.has_live:
             note("no broadcast runs, because the region has no live ingest")
             yield
@@ -92,8 +96,10 @@ class Nemesis:
 
         stream = Stream(self.target)
         self.streams.append(stream)
+        load.enter_context(stream.follow())
         with stream.publish():
             self._wait("a new broadcast plays", lambda: stream.has_played_since(0))
+            self._wait("its follower gets rows", lambda: stream.has_rows_since(0))
             yield
 
     def _run_episode(self) -> None:
@@ -138,4 +144,6 @@ class Nemesis:
         self._wait("the uploads end", lambda: all(map(self.files.is_closed, waiting)))
         self._wait("the cluster is healthy", self.target.is_healthy)
         if self.streams:
-            self._wait("the broadcast plays", lambda: self.streams[-1].has_played_since(since))
+            stream = self.streams[-1]
+            self._wait("the broadcast plays", lambda: stream.has_played_since(since))
+            self._wait("its follower gets rows", lambda: stream.has_rows_since(since))

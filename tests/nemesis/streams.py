@@ -1,4 +1,4 @@
-"""Publishes numbered frames to a live stream, and collects its recordings."""
+"""Publishes numbered frames to a live stream, and collects its recordings and rows."""
 
 import contextlib
 import math
@@ -8,15 +8,19 @@ import time
 import uuid
 from collections.abc import Iterator
 
-from checker import FRAME_RATE, Recording, check_stream
+from checker import FRAME_RATE, Recording, Rows, check_rows, check_stream
 from clips import KEYFRAME_INTERVAL, find_clip, read_frame_numbers
 from common import note
+from followers import RECIPE_NAME, Follower
 from inputs import FFMPEG
 from processes import repeat
+from region import ROWS_FILE
 from target import REQUEST_LIMIT_S, Target
 
 # A publisher gives up a connection that has taken no data for this long.
 STALL_LIMIT_US = 15_000_000
+# This is no multiple of a segment's duration, so followers die in all phases of a segment.
+FOLLOWER_LIFE_S = 6.7
 
 
 class Connection:
@@ -53,10 +57,11 @@ class Stream:
     def __init__(self, target: Target) -> None:
         self.region = target.region
         self.name = f"nemesis-{uuid.uuid4().hex[:8]}"
-        created = target.ask("streams", "create", self.name)
+        created = target.ask("streams", "create", self.name, "--recipe", RECIPE_NAME)
         self.id: str = created["id"]
         self.url: str = created["rtmp"]
         self.sent: list[range] = []
+        self.followers: dict[str, Follower] = {}
 
     @contextlib.contextmanager
     def publish(self) -> Iterator[None]:
@@ -76,6 +81,28 @@ class Stream:
         last_frame = self.sent[-1].stop - 1
         skipped_frames = math.ceil(last_frame / KEYFRAME_INTERVAL) * KEYFRAME_INTERVAL
         self.connection = Connection(self.url, skipped_frames)
+
+    @contextlib.contextmanager
+    def follow(self) -> Iterator[None]:
+        """Follows the rows of each of the stream's jobs, also after the broadcast has ended."""
+        try:
+            with repeat(self._restart_followers, FOLLOWER_LIFE_S):
+                yield
+        finally:
+            for follower in self.followers.values():
+                follower.kill()
+
+    def _restart_followers(self) -> None:
+        for follower in self.followers.values():
+            follower.restart()
+        for job in self._list_jobs("open"):
+            if job not in self.followers:
+                self.followers[job] = Follower(self.region, job)
+
+    def has_rows_since(self, unix_s: float) -> bool:
+        """Whether the follower of a running broadcast has got rows since then."""
+        followers = [self.followers.get(job) for job in self._list_jobs("open")]
+        return any(follower and follower.has_rows_since(unix_s) for follower in followers)
 
     def _list_jobs(self, prefix: str) -> list[str]:
         """Lists the stream's jobs under `jobs` or `open`, oldest first."""
@@ -105,9 +132,20 @@ class Stream:
         frames = read_frame_numbers(video) if video.exists() else []
         return Recording(job, closed.get("state", "open"), closed.get("reason") or "", frames)
 
+    def _read_rows(self, job: str) -> Rows:
+        # A job can be so short that no follower has seen it open.
+        follower = self.followers.get(job) or Follower(self.region, job)
+        exit_code, followed = follower.finish()
+        path = self.region.results / "results" / job / ROWS_FILE
+        return Rows(path.read_bytes() if path.exists() else b"", followed, exit_code)
+
     def check(self) -> Iterator[str]:
         recordings = [self._read_recording(job) for job in self._list_jobs("jobs")]
         for recording in recordings:
             counts = f"{len(recording.frames)} of {sum(map(len, self.sent))}"
             note(f"the recording {recording.job} has {counts} frames. {recording.reason}")
-        return check_stream(self.name, self.sent, recordings)
+        yield from check_stream(self.name, self.sent, recordings)
+
+        for recording in recordings:
+            if recording.state == "done":
+                yield from check_rows(recording, self._read_rows(recording.job))

@@ -1,5 +1,6 @@
 """Each check accepts what vp promises, and names each way of breaking that promise."""
 
+import json
 from collections.abc import Iterable
 from dataclasses import replace
 
@@ -10,9 +11,11 @@ from checker import (
     File,
     Inventory,
     Recording,
+    Rows,
     check_batch,
     check_file,
     check_leaks,
+    check_rows,
     check_stream,
 )
 
@@ -66,6 +69,7 @@ SECOND = range(101, 201)
 RECONNECTED = "The publisher reconnected 1 time. The time in between is left out."
 EMPTY = "The video or audio of 1 segment was lost or could not be decoded, and is left empty."
 DROPPED = "The recording lacks 5 frames whose keyframe is missing."
+GAP_REPORT = "A function got no frames. The rows have a `vp_gap` in 1 of 15 segments."
 
 
 @pytest.mark.parametrize(
@@ -85,6 +89,7 @@ DROPPED = "The recording lacks 5 frames whose keyframe is missing."
         ([FIRST], record(FIRST[2:], reason="2 frames could not be decoded."), None),
         ([FIRST], record([BLACK] * 20, FIRST[20:]), "lacks 20 frames"),
         ([FIRST], record([BLACK] * 20, FIRST[20:], reason=EMPTY), None),
+        ([FIRST], record(FIRST[1:], reason=GAP_REPORT), "lacks 1 frames"),
         ([FIRST], record([BLACK] * 40, FIRST[40:], reason=EMPTY), "lacks 40 frames"),
         ([FIRST, SECOND], record(FIRST[:70], SECOND, reason=RECONNECTED), None),
         ([FIRST, SECOND], record(FIRST[:70], SECOND), "interrupted 1 times"),
@@ -98,6 +103,58 @@ def test_a_recording_lacks_only_what_its_job_reports(
     connections: list[range], recordings: list[Recording], expected: str | None
 ) -> None:
     assert_verdict(check_stream("stream", connections, recordings), expected)
+
+
+def write_rows(frames: Iterable[int], **fields: object) -> bytes:
+    rows = [{"time_s": frame / 10, "unix_ms": frame * 100, **fields} for frame in frames]
+    return "".join(f"{json.dumps(row)}\n" for row in rows).encode()
+
+
+ROWS = write_rows(FIRST, number=1)
+
+
+@pytest.mark.parametrize(
+    ("followed", "exit_code", "expected"),
+    [
+        (ROWS, 0, None),
+        (ROWS, -9, "code -9"),
+        (b"", 0, "from byte 0 on"),
+        (ROWS[:-1], 0, f"from byte {len(ROWS) - 1} on"),
+        (ROWS + ROWS[-5:], 0, f"from byte {len(ROWS)} on"),
+        (write_rows(FIRST, number=2), 0, "differ"),
+    ],
+)
+def test_a_follower_gets_the_bytes_of_the_final_file(
+    followed: bytes, exit_code: int, expected: str | None
+) -> None:
+    [recording] = record(FIRST)
+    assert_verdict(check_rows(recording, Rows(ROWS, followed, exit_code)), expected)
+
+
+GAP = write_rows([1], vp_gap={})
+
+
+@pytest.mark.parametrize(
+    ("published", "reason", "expected"),
+    [
+        (ROWS, "", None),
+        (b"", "", "0 rows and 0 gaps for 100 frames"),
+        (ROWS[:-5], "", "not JSON Lines"),
+        (ROWS.replace(b"unix_ms", b"other", 1), "", "wall-clock time"),
+        (write_rows(FIRST[1:]), "", "99 rows"),
+        (write_rows([*FIRST, 101]), "", "101 rows"),
+        (write_rows([2, *FIRST[1:]]), "", "repeated"),
+        (write_rows([2, 1, *FIRST[2:]]), "", "out of order"),
+        (GAP + write_rows(FIRST[20:]), GAP_REPORT, None),
+        (GAP + write_rows(FIRST[20:]), "", "reports 0"),
+        (GAP + write_rows(FIRST[40:]), GAP_REPORT, "60 rows and 1 gaps"),
+    ],
+)
+def test_each_frame_has_one_row_or_a_reported_gap(
+    published: bytes, reason: str, expected: str | None
+) -> None:
+    [recording] = record(FIRST, reason=reason)
+    assert_verdict(check_rows(recording, Rows(published, published, 0)), expected)
 
 
 CLEAN = Inventory({"i-1"}, {"i-1"}, {"vol-1"}, {"vol-1"}, set(), set())

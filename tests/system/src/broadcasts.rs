@@ -44,7 +44,17 @@ pub struct Stream<'a> {
 
 impl<'a> Stream<'a> {
     pub fn create(region: &'a Region, name: &'a str) -> anyhow::Result<Self> {
-        Ok(Self { region, name, addresses: region.json(&["streams", "create", name])? })
+        Self::create_with(region, name, &[])
+    }
+
+    /// Passes these options to `vpctl streams create`.
+    pub fn create_with(
+        region: &'a Region,
+        name: &'a str,
+        options: &[&str],
+    ) -> anyhow::Result<Self> {
+        let addresses = region.json(&[&["streams", "create", name], options].concat())?;
+        Ok(Self { region, name, addresses })
     }
 
     /// `protocol`: `rtmp` or `srt`.

@@ -134,11 +134,17 @@ impl Region {
         ObjectStore::new(self.session())
     }
 
-    /// Calls `vpctl` for this region and waits for its end, whatever its exit code.
-    pub fn ctl(&self, arguments: &[&str]) -> anyhow::Result<Answer> {
+    /// Builds a call of `vpctl` for this region.
+    pub fn command(&self, arguments: &[&str]) -> Command {
         let mut vpctl = Command::new(&self.vpctl);
         vpctl.args(["--region-name", &self.name, "-o", "json", "--state"]).arg(self.state());
-        let output = vpctl.args(arguments).stdin(Stdio::null()).output()?;
+        vpctl.args(arguments).stdin(Stdio::null());
+        vpctl
+    }
+
+    /// Calls `vpctl` for this region and waits for its end, whatever its exit code.
+    pub fn ctl(&self, arguments: &[&str]) -> anyhow::Result<Answer> {
+        let output = self.command(arguments).output()?;
         let [stdout, stderr] =
             [output.stdout, output.stderr].map(|text| String::from_utf8_lossy(&text).into_owned());
         Ok(Answer { code: output.status.code().unwrap_or(-1), stdout, stderr })

@@ -57,7 +57,7 @@ fn ensure_kept(region: &Region, old: &Slot, healed: Duration) -> anyhow::Result<
 }
 
 /// Returns the id of a worker on which a task runs.
-fn wait_for_busy_worker(region: &Region) -> anyhow::Result<String> {
+pub fn wait_for_busy_worker(region: &Region) -> anyhow::Result<String> {
     wait_until("a worker runs a task", JOB_LIMIT, || {
         let busy = region.busy_workers()?;
         let mut workers = region.members("workers")?;

@@ -12,13 +12,8 @@ use vp_testkit::processes::Signal;
 
 use crate::{WORKERS, run_scenario, seconds};
 
-const WITH_AUDIO: &str = "-f lavfi -i sine -t 300 -s 160x90 -g 50";
+pub const WITH_AUDIO: &str = "-f lavfi -i sine -t 300 -s 160x90 -g 50";
 const FRAMES_PER_SEGMENT: usize = 50;
-
-/// Whether micromamba has installed it.
-pub fn has_mediamtx() -> bool {
-    vp_testkit::components().join("mediamtx").exists()
-}
 
 /// Waits for the recording. Returns the lengths of its runs of consecutive frames.
 fn runs_of_frames(region: &Region, job: &JobId) -> anyhow::Result<Vec<usize>> {
@@ -26,8 +21,8 @@ fn runs_of_frames(region: &Region, job: &JobId) -> anyhow::Result<Vec<usize>> {
 }
 
 #[test]
-#[ignore = "needs a region with MediaMTX: run make e2e"]
-fn with_mediamtx_a_stream_plays_while_a_worker_is_terminated() -> anyhow::Result<()> {
+#[ignore = "needs a region: run make e2e"]
+fn a_stream_plays_while_a_worker_is_terminated() -> anyhow::Result<()> {
     run_scenario(|region| {
         let clip = make_clip(region, "counter.mp4", WITH_AUDIO)?;
         region.run_browser_test("tests/live.test.ts", &[("VP_CLIP", &clip.to_string_lossy())])?;
@@ -41,7 +36,7 @@ fn with_mediamtx_a_stream_plays_while_a_worker_is_terminated() -> anyhow::Result
     })
 }
 
-fn kill(region: &Region, slot: &str) -> anyhow::Result<()> {
+pub fn kill(region: &Region, slot: &str) -> anyhow::Result<()> {
     let processes = region.slot_processes(&region.holder(slot)?, slot);
     ensure!(!processes.is_empty(), "{slot} has no process");
     processes.iter().for_each(|process| drop(process.signal(Signal::SIGKILL)));
@@ -51,8 +46,8 @@ fn kill(region: &Region, slot: &str) -> anyhow::Result<()> {
 /// A broker and the driver are killed while SRT arrives. Then live ingest is killed, and another
 /// publisher continues with RTMP until the limit of the length.
 #[test]
-#[ignore = "needs a region with MediaMTX: run make e2e"]
-fn with_mediamtx_a_stream_outlasts_a_broker_the_driver_and_its_server() -> anyhow::Result<()> {
+#[ignore = "needs a region: run make e2e"]
+fn a_stream_outlasts_a_broker_the_driver_and_its_server() -> anyhow::Result<()> {
     run_scenario(|region| {
         let stream = Stream::create(region, "Lecture")?;
         let publisher = stream.send(&make_clip(region, "counter.mp4", WITH_AUDIO)?, "srt")?;
@@ -98,14 +93,13 @@ fn with_mediamtx_a_stream_outlasts_a_broker_the_driver_and_its_server() -> anyho
 
 /// The cases that take long: no keyframes, a publisher that stays away, and a cancelled job.
 #[test]
-#[ignore = "needs a region with MediaMTX: run make test-all"]
-fn long_with_mediamtx_a_stream_ends_without_a_good_publisher() -> anyhow::Result<()> {
+#[ignore = "needs a region: run make test-all"]
+fn long_a_stream_ends_without_a_good_publisher() -> anyhow::Result<()> {
     run_scenario(|region| {
         let slides = Stream::create(region, "Slides")?;
         let cancelled = Stream::create(region, "Rehearsal")?;
         let radio = Stream::create(region, "Radio")?;
         let clip = make_clip(region, "counter.mp4", WITH_AUDIO)?;
-        // MediaMTX closes this connection before it asks about the key.
         let url = radio.addresses["rtmp"].as_str().context("no address")?;
         ffmpeg("-i", &clip, &format!("-t 1 -c:v flv -f flv {url}")).output()?;
         radio.wait_notice("video codec is not supported", seconds(30))?;

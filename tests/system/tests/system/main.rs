@@ -9,6 +9,7 @@ mod full_disks;
 mod host;
 mod incidents;
 mod live;
+mod live_rows;
 mod operations;
 mod pipeline;
 mod rebuilds;
@@ -44,6 +45,7 @@ roles:
   driver: {pref: 1}
   web: {pref: 2}
   redis: {pref: 2}
+  live: {pref: 1}
   status-page: {pref: 1}
 ";
 
@@ -68,8 +70,7 @@ fn start_region() -> anyhow::Result<Fixture> {
     let network = CountedNetwork::create()?;
 
     let spec = tempfile::NamedTempFile::new()?;
-    let live_role = if live::has_mediamtx() { "  live: {pref: 1}\n  mediamtx: {}\n" } else { "" };
-    fs::write(&spec, [SPEC, live_role].concat())?;
+    fs::write(&spec, SPEC)?;
 
     let path = spec.path().to_string_lossy();
     let options = ["--instances", "processes", "--instance-type", INSTANCE_TYPE, "--spec", &path];
