@@ -1,8 +1,9 @@
-"""Measures what a function adds to a transcode, and compares `examples/cuts` with PySceneDetect."""
+"""Measures what a function adds to a transcode, and compares functions with plain scripts."""
 
 import json
+import operator
 import re
-import resource
+import shutil
 import statistics
 import subprocess
 import tempfile
@@ -11,13 +12,20 @@ from pathlib import Path
 from typing import NamedTuple
 
 import inputs
-from common import HERE, SAMPLES, cached, digest, row, table
+from common import HERE, SAMPLES, busy_s, cached, digest, row, table
 from features import read_log
 
 MAX_CPU_RATIO = 1.5
 # Our rule of thumb for an invisible loss is one step of x264's CRF, which costs about this much.
 MAX_PSNR_LOSS_DB = 0.6
+MAX_RESNET_TIME_RATIO = 0.7
+MAX_RESNET_CPU_RATIO = 1.3
 FRAME_RATE = 25
+PYTHON = HERE / "build/python-bench/bin/python"
+RESNET = HERE / "dev/bench/resnet"
+# The example needs the same packages.
+RESNET_REQUIREMENTS = HERE / "examples/detect/requirements.txt"
+RESNET_ROWS = 5 * 120
 IDENTITY = "def transform(frame): return frame.pixels"
 DETECT_CUTS = """
 import sys
@@ -37,16 +45,12 @@ class Run(NamedTuple):
         return next(Path(output["path"]) for output in outputs if output["name"] == name)
 
 
-def read_children_cpu_s() -> float:
-    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
-    return usage.ru_utime + usage.ru_stime
-
-
 def run(*command: str | Path) -> Run:
+    """Counts the CPU time of the machine, because that of children omits a killed function's."""
     started_s = time.monotonic()
-    cpu_before_s = read_children_cpu_s()
+    cpu_before_s = busy_s()
     printed = subprocess.check_output(command, text=True)
-    return Run(time.monotonic() - started_s, read_children_cpu_s() - cpu_before_s, printed)
+    return Run(time.monotonic() - started_s, busy_s() - cpu_before_s, printed)
 
 
 def transcode(scratch: Path, clip: Path, *options: str | Path) -> Run:
@@ -72,6 +76,10 @@ def report_transcodes(title: str, runs: list[Run], source: Path) -> float:
 
 def find_median_cpu_s(runs: list[Run]) -> float:
     return statistics.median(run.cpu_s for run in runs)
+
+
+def find_median_wall_s(runs: list[Run]) -> float:
+    return statistics.median(run.wall_s for run in runs)
 
 
 def make_minute(directory: Path) -> None:
@@ -122,7 +130,7 @@ def count_unmatched(cuts: list[int], other_cuts: list[int]) -> int:
 def compare_cuts(scratch: Path) -> bool:
     clip = cached("scenes", digest(Path(__file__), inputs.key()), make_scenes) / "scenes.mp4"
     subprocess.check_output(["make", "build/python-bench"], cwd=HERE)
-    reference = run(HERE / "build/python-bench/bin/python", "-c", DETECT_CUTS, clip)
+    reference = run(PYTHON, "-c", DETECT_CUTS, clip)
     reference_cuts = json.loads(reference.printed)
 
     function = HERE / "examples/cuts"
@@ -140,6 +148,57 @@ def compare_cuts(scratch: Path) -> bool:
     ]:
         row(title, len(cuts), unmatched, f"{times.wall_s:.1f} s", f"{times.cpu_s:.1f} s")
     return extra == missed == 0 and len(example_cuts) == len(reference_cuts) > 0
+
+
+def make_resnet(directory: Path) -> None:
+    function = directory / "resnet"
+    function.mkdir()
+    for path in (RESNET / "function.py", RESNET / "loop.py", RESNET_REQUIREMENTS):
+        shutil.copy(path, function)
+    subprocess.run([PYTHON, RESNET / "export.py", function / "resnet18.onnx"], check=True)
+
+    video = "-t 120 -vf scale=1280:544 -c:v libx264 -preset veryfast -g 50"
+    inputs.ffmpeg("-stream_loop -1 -i", SAMPLES / "bikes.mp4", video, directory / "bikes.mp4")
+
+
+def report_classes(title: str, runs: list[Run], rows: str) -> list[int]:
+    """Prints a row of the table, and returns the class of each frame."""
+    classes = [json.loads(line)["class"] for line in rows.splitlines()]
+    row(
+        title, len(classes), f"{find_median_wall_s(runs):.1f} s", f"{find_median_cpu_s(runs):.1f} s"
+    )
+    return classes
+
+
+def compare_resnet(turns: int) -> bool:
+    """Returns whether both targets are met, with a row for each fifth of a second."""
+    subprocess.check_output(["make", "build/python-bench"], cwd=HERE)
+    key = digest(Path(__file__), RESNET, RESNET_REQUIREMENTS, inputs.key())
+    directory = cached("resnet", key, make_resnet)
+    function = directory / "resnet"
+    clip = directory / "bikes.mp4"
+
+    vp_runs = []
+    loop_runs = []
+    with tempfile.TemporaryDirectory() as scratch:
+        fetch_packages(Path(scratch), function)
+        for _ in range(turns):
+            vp_runs.append(transcode(Path(scratch), clip, "--function", function))
+            loop_runs.append(run(PYTHON, "-B", function / "loop.py", clip))
+        vp_rows = vp_runs[0].find_output("resnet.jsonl").read_text()
+
+    table("ResNet-18 on 2 min of video", "rows", "time", "CPU time")
+    vp_classes = report_classes("vp", vp_runs, vp_rows)
+    loop_classes = report_classes("PyAV on one thread", loop_runs, loop_runs[0].printed)
+    time_ratio = find_median_wall_s(vp_runs) / find_median_wall_s(loop_runs)
+    cpu_ratio = find_median_cpu_s(vp_runs) / find_median_cpu_s(loop_runs)
+    # The two scale their frames slightly differently, which can tip a close decision.
+    agreeing = sum(map(operator.eq, vp_classes, loop_classes))
+    row("comparison", f"{agreeing} agree", f"{time_ratio:.2f}×", f"{cpu_ratio:.2f}×")
+    row("limit", "", f"{MAX_RESNET_TIME_RATIO}×", f"{MAX_RESNET_CPU_RATIO}×")
+
+    is_complete = len(vp_classes) == len(loop_classes) == RESNET_ROWS
+    return is_complete and time_ratio <= MAX_RESNET_TIME_RATIO and cpu_ratio <= MAX_RESNET_CPU_RATIO
 
 
 def measure(turns: int) -> bool:

@@ -20,6 +20,7 @@ RELEASE_AGENT = TARGET / "release/vp-agent"
 SMALL_TYPE = "t3.medium"
 SMALL = ("--instances", "processes", "--workers", "1", "--instance-type", SMALL_TYPE)
 CLIP = SAMPLES / "clip-10s.mp4"
+ROWS_FILE = "rows.jsonl"
 
 
 class Region:
@@ -81,6 +82,19 @@ class Region:
             return json.loads((self.results / "jobs" / job / f"{name}.json").read_text())
         except FileNotFoundError:
             return {}
+
+    def add_rows_recipe(self, name: str, code: str) -> None:
+        """Adds a function and a recipe with this name, whose only output is `ROWS_FILE`."""
+        output = {"name": ROWS_FILE, "kind": "rows", "function": name}
+        with tempfile.TemporaryDirectory() as scratch:
+            function = Path(scratch, name)
+            function.mkdir()
+            (function / "function.py").write_text(code)
+            recipe = Path(scratch, f"{name}.yaml")
+            recipe.write_text(json.dumps({"summary": name, "outputs": [output]}))
+
+            for kind, path in [("functions", function), ("recipes", recipe)]:
+                subprocess.check_output([*self.vpctl, kind, "add", path, "--replace"])
 
     def submit(self, video: Path) -> str:
         (submission,) = self.json("submit", str(video))
