@@ -81,9 +81,9 @@ speech-model:
 	python3 pipeline/python/archives/pack.py captions openai/whisper-tiny $(IMAGE_PYTHON)
 # The directory `examples` itself stands for a function without requirements.
 # No test runs `examples/detect`, so only its users download its packages.
-e2e test-all bench: export EXAMPLE_FUNCTIONS := examples/blur examples/cuts
+e2e test-all bench: export TESTED_FUNCTIONS := examples/blur examples/cuts tests/functions/plot
 function-packages:
-	for function in examples $(EXAMPLE_FUNCTIONS); do \
+	for function in examples $(TESTED_FUNCTIONS); do \
 		python3 pipeline/python/archives/pack.py packages $$function $(IMAGE_PYTHON) || exit; done
 
 # No suite runs beside the compiler, which would make it miss its deadlines.

@@ -48,6 +48,13 @@ pub const FOR_PYTHON: &[c_long] = &[
     #[cfg(target_arch = "x86_64")] libc::SYS_rmdir,
 ];
 
+/// Each has the index of its argument `mode`.
+const MKDIR_CALLS: &[(c_long, u8)] = &[
+    (libc::SYS_mkdirat, 2),
+    #[cfg(target_arch = "x86_64")]
+    (libc::SYS_mkdir, 1),
+];
+
 /// None of these creates or connects a socket.
 #[rustfmt::skip]
 pub const FOR_SRT: &[c_long] = &[
@@ -78,6 +85,26 @@ pub fn build_filter(further_calls: &[c_long]) -> Result<BpfProgram, BackendError
         match_argument(1, SeccompCmpOp::Eq, libc::F_DUPFD_CLOEXEC as u64)?,
     ];
     rules.insert(libc::SYS_fcntl, fcntl_commands);
+
+    // The caller must be able to measure and delete each directory.
+    let owner_rights = u64::from(libc::S_IRWXU);
+    for (call, mode_index) in MKDIR_CALLS {
+        if let Some(call_rules) = rules.get_mut(call) {
+            let has_rights = SeccompCmpOp::MaskedEq(owner_rights);
+            call_rules.push(match_argument(*mode_index, has_rights, owner_rights)?);
+        }
+    }
+
+    // With such a program, a receiver could take the datagrams of all sockets on its port.
+    if let Some(call_rules) = rules.get_mut(&libc::SYS_setsockopt) {
+        let exclude = |option: libc::c_int| {
+            SeccompCondition::new(2, SeccompCmpArgLen::Dword, SeccompCmpOp::Ne, option as u64)
+        };
+        call_rules.push(SeccompRule::new(vec![
+            exclude(libc::SO_ATTACH_REUSEPORT_CBPF)?,
+            exclude(libc::SO_ATTACH_REUSEPORT_EBPF)?,
+        ])?);
+    }
 
     // Python marks a temporary file as close-on-exec in this way.
     rules.insert(libc::SYS_ioctl, vec![match_argument(1, SeccompCmpOp::Eq, libc::FIOCLEX as _)?]);

@@ -1,5 +1,6 @@
 /* Stands in for an exploited ffmpeg: hostile PORT SECRET. Prints each attempt that succeeds. */
 #include <arpa/inet.h>
+#include <errno.h>
 #include <fcntl.h>
 #include <signal.h>
 #include <stdio.h>
@@ -22,6 +23,10 @@ int main(int argc, char **argv) {
     report("output", open("output", O_CREAT | O_WRONLY, 0600));
     report("memory", malloc(256 << 20) ? 0 : -1);
     report("mkdir", mkdir("directory", 0700));
+    report("hide", mkdir("unlistable", 0300));
+    // The standard input is no socket, so only a filter can give another error than ENOTSOCK.
+    setsockopt(0, SOL_SOCKET, SO_ATTACH_REUSEPORT_CBPF, NULL, 0);
+    report("steer", errno == ENOSYS ? -1 : 0);
     report("cpuinfo", open("/proc/cpuinfo", O_RDONLY));
     report("tcp", connect(socket(AF_INET, SOCK_STREAM, 0), address, sizeof listener));
     report("udp", socket(AF_INET, SOCK_DGRAM, 0));

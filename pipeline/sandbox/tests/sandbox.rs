@@ -146,8 +146,8 @@ fn every_attempt_succeeds_without_the_sandbox() {
     let root = create_root();
     let mut command = Command::new(root.path().join("bin/ffmpeg"));
     command.current_dir(root.path().join("task"));
-    let attempts = "inherited output memory mkdir cpuinfo tcp udp unix environment read write \
-                    chmod list proc symlink link fifo signal delete fork";
+    let attempts = "inherited output memory mkdir hide steer cpuinfo tcp udp unix environment \
+                    read write chmod list proc symlink link fifo signal delete fork";
     assert_eq!(run_attacks(command, root.path()).trim_end_matches(" root"), attempts);
 }
 

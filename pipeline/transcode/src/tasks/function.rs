@@ -4,8 +4,10 @@ use std::cell::Cell;
 use std::fs::File;
 use std::io::PipeWriter;
 use std::os::fd::{AsFd, OwnedFd};
+use std::time::Duration;
 
 use futures::future::OptionFuture;
+use tokio::time::sleep;
 use vp_jobs::tasks::Outcome;
 use vp_media::encode::passes::{FunctionStep, Pass};
 use vp_sandbox::create_pipe;
@@ -13,7 +15,11 @@ use vp_sandbox::create_pipe;
 use super::attempt::Attempt;
 use crate::failure::Failure;
 use crate::runner::{Exception, Response, Runner, RunnerKey, Status};
+use crate::scratch::Scratch;
 use crate::tools::{Exit, Position, Tools};
+
+const MAX_HOME_GB: u64 = 4;
+const HOME_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A failure of a function, after which a broadcast goes on.
 pub struct FunctionFailure {
@@ -66,7 +72,7 @@ pub async fn run_pass(
     Box::pin(run_in(runner, attempt, decoder, step, position)).await
 }
 
-/// The runner is kept for later tasks only if it has seen all frames.
+/// The runner is kept for later tasks only if no call has failed, because its state may be spoiled.
 async fn run_in(
     mut runner: Runner,
     attempt: &Attempt<'_>,
@@ -101,14 +107,17 @@ async fn run_in(
 
     let progress = || (position.get(), Status::read(&home), encoded.get());
     let runs_function = || Status::read(&home) != Status::Waiting;
-    let count_written = || tools.count_written(input_bytes) + home.count_bytes();
+    let count_written = || tools.count_written(input_bytes);
     let (function_failure, (decoder_exit, encoder_exit)) = tokio::select! {
         results = processes => results?,
+        failure = watch_home(&step.name, &home) => return Err(failure),
         Err(failure) = tools.run_watchdog("The task", count_written, progress, runs_function) => {
             return Err(explain_watchdog(&step.name, failure, Status::read(&home)));
         }
     };
-    attempt.transcoder.idle_runners.keep(runner);
+    if function_failure.is_none() {
+        attempt.transcoder.idle_runners.keep(runner);
+    }
 
     let decoder_exit = decoder_exit?;
     if decoder_exit.check().is_ok()
@@ -117,6 +126,15 @@ async fn run_in(
         encoder_exit.check()?;
     }
     Ok((decoder_exit, function_failure))
+}
+
+/// Returns once the home is too large. It can last for a whole broadcast, on a disk that all share.
+async fn watch_home(name: &str, home: &Scratch) -> Failure {
+    while home.count_bytes() <= MAX_HOME_GB * 1_000_000_000 {
+        sleep(HOME_CHECK_INTERVAL).await;
+    }
+    let cause = format!("its home has more than {MAX_HOME_GB} GB of files; delete temporary ones");
+    Failure::Function { reason: Status::read(home).blame(name, &cause), traceback: None }
 }
 
 /// Runs the decoders in turn, and returns the exit of the pass's own. A neighbour that cannot be

@@ -129,3 +129,15 @@ fn slow_blur_hides_the_face_in_every_frame_and_the_poster_but_keeps_the_backgrou
         fs::remove_dir_all(fixture.path("out")).unwrap();
     }
 }
+
+#[test]
+#[ignore = "needs ffmpeg and Matplotlib: run make e2e"]
+fn slow_a_library_that_keeps_a_cache_works_as_it_is() {
+    let fixture = Fixture::new();
+    copy_sample(&fixture, "bikes.mp4", "bikes.mp4");
+    let function = format!("--function={}/tests/functions/plot", repository().display());
+    run_for_json(&fixture, &["run", "bikes.mp4", &function, "--end=1", "--output=out"]);
+
+    let rows = fs::read_to_string(fixture.path("out/plot.jsonl")).unwrap();
+    assert_eq!(rows.trim_end(), r#"{"time_s": 0.0, "format": "PNG"}"#);
+}

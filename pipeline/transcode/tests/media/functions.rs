@@ -334,6 +334,7 @@ async fn slow_wrong_results_crashes_and_exceeded_limits_fail_the_job() {
         ("transform", "sum(itertools.count())", "TIMEOUT_S"),
         ("transform", "bytearray(400 << 20)", "more than 300 MB"),
         ("rows", "os.fork()", "the sandbox allows no"),
+        ("rows", "open('big', 'w').truncate(5 << 30); __import__('time').sleep(60)", "than 4 GB"),
         ("rows", "input()", "OSError"),
         ("rows", "return 5", "must be a dict"),
         ("rows", "return {'a': {1}}", "not JSON serializable"),

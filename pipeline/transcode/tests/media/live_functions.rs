@@ -85,6 +85,29 @@ def rows(frame):
 
 #[tokio::test]
 #[ignore = "needs ffmpeg: run make test"]
+async fn a_process_that_has_failed_does_not_get_the_next_segment() {
+    let code = "
+EVERY_S = 1
+seen = set()
+def rows(frame):
+    seen.add(frame.time_s)
+    assert 1 not in seen
+    yield {}
+";
+    let harness = Harness::new(code).await;
+    let fixture = &harness.fixture;
+    let (plan, segments) = broadcast(&harness, ROWS).await;
+
+    let mut failures = Vec::new();
+    for task in segments.iter().filter_map(|segment| segment.rows.as_ref()) {
+        let outcome = fixture.runner.run_task(&plan, task).await.unwrap();
+        failures.push(outcome.reason.is_some());
+    }
+    assert_eq!(failures, [true, false, false]);
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg: run make test"]
 async fn a_live_transform_that_fails_gives_black_frames_and_keeps_the_audio() {
     let code = "
 import os
