@@ -283,7 +283,8 @@ def pack_function(directory: str, archive: str, python: str = SYSTEM_PYTHON) -> 
     size = Path(archive).stat().st_size
     if size > LARGE_FILES_BYTES:
         note = f"the function has {size / 1e6:.0f} MB of files, and the largest is {largest.name}"
-        print(f"{note}; every worker gets them, so keep only code and models there", file=sys.stderr)
+        advice = "every worker gets them, so keep only code and models there"
+        print(f"{note}; {advice}", file=sys.stderr)
     return [*pack_packages(directory, python), Path(archive)]
 
 
