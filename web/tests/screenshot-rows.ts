@@ -1,5 +1,5 @@
 // Takes docs/images/detect.webp from a running region. First send the stream "street" to
-// examples/detect, as examples/README.md shows:
+// examples/detect, as docs/using/detect.md shows:
 //
 //     eval "$(vpctl dev env)"
 //     node tests/screenshot-rows.ts
