@@ -233,7 +233,7 @@ mod tests {
     fn an_error_says_what_to_do() {
         for (json, advice) in [
             (r#"{"webhook": {"url": "https://example.org", "secret": "short"}}"#, "openssl rand"),
-            (r#"{"webhook": {"url": "example.org"}}"#, "begins with `https://`"),
+            (r#"{"webhook": {"url": "example.org"}}"#, "begin with `https://`"),
             (r#"{"webhook": "hunter2"}"#, "settings.webhook must have the type"),
             (r#"{"webhok": {}}"#, "expected one of `webhook`, `oidc`, `limits`"),
         ] {
