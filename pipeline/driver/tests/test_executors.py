@@ -64,6 +64,26 @@ def test_the_transcoder_is_reused_and_replaced_when_it_dies(tmp_path: Path) -> N
 
 
 @pytest.mark.usefixtures("fake_worker")
+def test_a_hung_transcoder_does_not_outlive_its_python_worker(tmp_path: Path) -> None:
+    directory = tmp_path / "python-worker-0"
+    directory.mkdir()
+    environment = os.environ | {"TMPDIR": str(directory)}
+    pipe = subprocess.PIPE
+    orphan = subprocess.Popen(tmp_path / "vp-worker", stdin=pipe, stdout=pipe, env=environment)
+    try:
+        # Its environment is visible only once it runs.
+        assert orphan.stdin and orphan.stdout
+        os.write(orphan.stdin.fileno(), b"{}\n")
+        orphan.stdout.readline()
+
+        orphan.send_signal(signal.SIGSTOP)
+        send("{}")
+        assert orphan.wait(timeout=60) == -signal.SIGKILL
+    finally:
+        orphan.kill()
+
+
+@pytest.mark.usefixtures("fake_worker")
 def test_the_transcoder_is_replaced_when_it_hangs_but_not_when_it_is_slow(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

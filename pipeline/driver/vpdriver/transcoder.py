@@ -12,6 +12,7 @@ import select
 import shutil
 from collections.abc import Callable
 from pathlib import Path
+from signal import SIGKILL
 from subprocess import PIPE, Popen
 
 from .records import Outcome, TaskState
@@ -89,11 +90,22 @@ def _create_directory() -> Path:
     spark_directory, _, _ = os.environ["SPARK_LOCAL_DIRS"].partition(",")
     for sibling in Path(spark_directory).glob(f"{DIRECTORY_PREFIX}*"):
         if not Path("/proc", sibling.name.removeprefix(DIRECTORY_PREFIX)).exists():
+            _kill_orphans(sibling)
             shutil.rmtree(sibling, ignore_errors=True)
 
     directory = Path(spark_directory, f"{DIRECTORY_PREFIX}{os.getpid()}")
     directory.mkdir(exist_ok=True)
     return directory
+
+
+def _kill_orphans(directory: Path) -> None:
+    """Kills what a dead Python worker has left, because a hung `vp-worker` never notices that."""
+    variable = os.fsencode(f"TMPDIR={directory}")
+    for path in Path("/proc").glob("[0-9]*"):
+        # The process may have ended, or belong to another user.
+        with contextlib.suppress(OSError):
+            if variable in (path / "environ").read_bytes().split(b"\0"):
+                os.kill(int(path.name), SIGKILL)
 
 
 def _is_hung(cpu_ticks: list[int]) -> bool:
