@@ -2,8 +2,8 @@
 
 Live tasks go first, but only within a share: half of the cores for one owner, and all cores but one
 for all owners together. Beyond that they get the cores that no VOD job wants, unless they run a
-transform. The assembly of a recording counts as VOD. So do the rows of a broadcast, although they
-give way to live tasks. Batches get the cores that are left then.
+transform. The assembly of a recording counts as VOD. So do the rows of a broadcast, although live
+tasks preempt them. Batches get the cores that are left then.
 """
 
 from collections import Counter, defaultdict

@@ -95,7 +95,7 @@ impl Admission {
         let path = stream.clone();
         let lookup = async move { Box::pin(access.look_up(&path, Instant::now())).await };
 
-        // A stranger should not learn whether the stream exists.
+        // An attacker should not learn whether the stream exists.
         let (passphrase, key_sha256) = match finish_check(lookup).await {
             Some(record) => (record.srt_passphrase, record.key_sha256),
             None => (Uuid::new_v4().to_string(), String::new()),

@@ -1,5 +1,5 @@
 //! The child process that receives one connection, and what the rest of live ingest sees of it.
-//! A stranger may control that process, so nothing here relies on it to answer or to end.
+//! An attacker may control that process, so nothing here relies on it to answer or to end.
 
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;

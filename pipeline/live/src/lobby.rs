@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use tokio::task::AbortHandle;
 
 const MAX_WAITING: usize = 64;
-/// For this long, a connection gives way only to an address that has fewer. That limits the rate of
-/// new processes, even if the addresses of SRT's datagrams are forged.
+/// For this long, a connection is displaced only by an address that has fewer. That limits the rate
+/// of new processes, even if the addresses of SRT's datagrams are forged.
 const GRACE_PERIOD: Duration = Duration::from_secs(2);
 
 struct Waiting {
@@ -47,7 +47,7 @@ impl Lobby {
 }
 
 /// Chooses the oldest connection of the IP address that has the most, so that a client that opens
-/// many displaces only its own. Returns `None` if the newcomer must give way instead.
+/// many displaces only its own. Returns `None` if the newcomer is refused instead.
 fn choose_victim(ages: &[(IpAddr, Duration)], newcomer: IpAddr) -> Option<usize> {
     let mut counts = BTreeMap::from([(newcomer, 1)]);
     for (address, _) in ages {

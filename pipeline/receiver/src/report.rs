@@ -40,7 +40,7 @@ impl Report {
         [&[kind][..], &length.to_be_bytes(), body].concat()
     }
 
-    /// Returns `None` if this is no report. A stranger may control the receiver, so texts are
+    /// Returns `None` if this is no report. An attacker may control the receiver, so texts are
     /// shortened, and lose their control characters.
     pub fn decode(kind: u8, body: Vec<u8>) -> Option<Self> {
         let read_text = || {

@@ -143,11 +143,6 @@ impl Tools {
         self.pids.lock().unwrap_or_else(PoisonError::into_inner).extend(pid);
     }
 
-    /// Returns how much the scratch directory has grown since it had `input_bytes`.
-    pub fn count_written(&self, input_bytes: u64) -> u64 {
-        self.scratch.count_bytes().saturating_sub(input_bytes)
-    }
-
     /// Runs ffprobe within its time limit, and passes each line of its output to `on_line`.
     pub async fn run_ffprobe(
         &self,
@@ -183,8 +178,7 @@ impl Tools {
     ) -> Result<Exit, Failure> {
         let input_bytes = self.scratch.count_bytes();
         let progress = || position.get();
-        let watchdog =
-            self.run_watchdog("ffmpeg", || self.count_written(input_bytes), progress, || false);
+        let watchdog = self.run_watchdog("ffmpeg", input_bytes, progress, || false);
         tokio::select! {
             exit = self.run_ffmpeg_with(arguments, Stdio::null(), position) => exit,
             Err(failure) = watchdog => Err(failure),
@@ -218,9 +212,8 @@ impl Tools {
         };
 
         let child = self.spawn(SPEECH_TO_TEXT, Stdio::null(), Stdio::piped(), build)?;
-        let count_written = || self.count_written(input_bytes);
         let watchdog =
-            self.run_watchdog(SPEECH_TO_TEXT, count_written, || line_count.get(), || false);
+            self.run_watchdog(SPEECH_TO_TEXT, input_bytes, || line_count.get(), || false);
         let exit = tokio::select! {
             exit = wait_for_exit(SPEECH_TO_TEXT, child, on_line) => exit?,
             Err(failure) = watchdog => return Err(failure),
@@ -239,7 +232,7 @@ impl Tools {
     pub async fn run_watchdog<T: PartialEq>(
         &self,
         name: &str,
-        count_written: impl Fn() -> u64,
+        input_bytes: u64,
         progress: impl Fn() -> T,
         runs_function: impl Fn() -> bool,
     ) -> Result<(), Failure> {
@@ -248,7 +241,7 @@ impl Tools {
         let mut stalled = Duration::ZERO;
         while stalled < STALL_TIMEOUT {
             let activity = meter.sample(self.list_pids()).await;
-            self.limits.check_output(count_written())?;
+            self.limits.check_output(self.scratch.count_bytes().saturating_sub(input_bytes))?;
 
             let current_progress = progress();
             if current_progress != last_progress {

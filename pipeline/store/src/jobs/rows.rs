@@ -126,7 +126,8 @@ impl<'a> RowsReader<'a> {
     /// Returns `None` unless the job is a running broadcast whose next segment has its rows.
     async fn read_segment(&mut self) -> Result<Option<Bytes>, StoreError> {
         let Store { objects, results, .. } = self.store;
-        let (Some(name), Some(segment)) = (&self.name, self.segment) else { return Ok(None) };
+        let Some(name) = &self.name else { return Ok(None) };
+        let Some(segment) = self.segment else { return Ok(None) };
         let key = keys::live_rows(self.job, name, &segment.number.to_string());
         let Some((bytes, _)) = objects.find(results, &key).await? else { return Ok(None) };
 

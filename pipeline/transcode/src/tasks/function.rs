@@ -107,11 +107,10 @@ async fn run_in(
 
     let progress = || (position.get(), Status::read(&home), encoded.get());
     let runs_function = || Status::read(&home) != Status::Waiting;
-    let count_written = || tools.count_written(input_bytes);
     let (function_failure, (decoder_exit, encoder_exit)) = tokio::select! {
         results = processes => results?,
         failure = watch_home(&step.name, &home) => return Err(failure),
-        Err(failure) = tools.run_watchdog("The task", count_written, progress, runs_function) => {
+        Err(failure) = tools.run_watchdog("The task", input_bytes, progress, runs_function) => {
             return Err(explain_watchdog(&step.name, failure, Status::read(&home)));
         }
     };
