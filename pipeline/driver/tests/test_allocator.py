@@ -18,8 +18,8 @@ def make_job(number: int, description: str) -> Job:
     """Builds a job from `OWNER:KIND`.
 
     A `file` has ten chunks, and `unchunked` is one long task. A `busy` broadcast has ten waiting
-    segments, and an `idle` one has none. A `transform` is busy too, and only the rows of ten
-    segments are left of `rows`.
+    segments, and an `idle` one has none. A `transform` is busy too, and only the rows of nine
+    segments are left of `rows`. The first has taken 0.1 s, or 10 s in `slow-rows`.
     """
     owner, kind = description.split(":")
     plan = make_plan(str(number), owner)
@@ -34,7 +34,8 @@ def make_job(number: int, description: str) -> Job:
         )
 
     planned = PlannedBroadcast(stream="0", renditions=3)
-    if kind == "rows":
+    has_rows = kind in ("rows", "slow-rows")
+    if has_rows:
         planned["rows_lookahead_s"] = 0
     if kind == "transform":
         planned["transform_lookahead_s"] = 0
@@ -42,11 +43,14 @@ def make_job(number: int, description: str) -> Job:
     broadcast = BroadcastJob(plan, planned, published=None, now=0)
     for task in tasks if kind != "idle" else []:
         segment = Segment(task=task, durations={"video_s": 2, "audio_s": 2}, notes=[])
-        if kind == "rows":
+        if has_rows:
             segment["rows"] = make_task(f"rows-{task['name']}")
         broadcast.add_segment(segment)
-        if kind == "rows":
+        if has_rows:
             broadcast.apply_outcome(task["name"], {**build_success(), "spent_s": 0.1}, now=0)
+    if has_rows:
+        spent_s = 10 if kind == "slow-rows" else 0.1
+        broadcast.apply_outcome("rows-0", {**build_success(), "spent_s": spent_s}, now=0)
     return broadcast
 
 
@@ -82,6 +86,11 @@ def launch(allocator: Allocator, jobs: list[Job], cores: int, now: float) -> lis
         (4, "a:rows", 0, "aaa"),
         (4, "a:rows", 11, "aaaa"),
         (4, "a:rows f:file", 11, "aaff"),
+        (4, "a:slow-rows", 11, "aaa"),
+        (1, "a:slow-rows", 11, "a"),
+        (4, "a:slow-rows b:rows", 9, "bb"),
+        (2, "a:slow-rows b:rows", 11, "ab"),
+        (2, "a:unchunked b:slow-rows", 11, "ab"),
         (2, "a:rows b:busy", 0, "bb"),
         (4, "a:rows b:transform", 11, "aabb"),
     ],

@@ -115,3 +115,31 @@ def test_a_function_may_look_further_ahead_than_the_open_segments() -> None:
         sim.send_segments(10)
         sim.run_for(2, step_s=0.5)
     sim.run_until(lambda: "rows-0" in sim.started_tasks)
+
+
+def test_a_lost_block_is_given_up_while_the_broadcast_goes_on() -> None:
+    sim = LiveSimulation(rows_lookahead_s=0)
+    sim.send_segments()
+    sim.run_for(2)
+    sim.broadcast.block_timeout_s = 20
+    sim.send_segments(has_arrived=False)
+    broadcast_for(sim, 8)
+    assert "rows-1" not in sim.started_tasks
+
+    # The block of this segment is only late.
+    sim.send_segments(has_arrived=False)
+    sim.run_for(15)
+    assert "rows-1" in sim.started_tasks
+    assert "rows-10" not in sim.started_tasks
+
+
+def test_blocks_that_are_late_but_keep_arriving_are_not_given_up() -> None:
+    sim = LiveSimulation()
+    broadcast_for(sim, 1)
+    sim.broadcast.block_timeout_s = 60
+    delay_segments = 20
+    for number in range(1, 80):
+        sim.send_segments(has_arrived=False)
+        sim.broadcast.add_blocks({max(0, number - delay_segments)}, sim.now)
+        sim.run_for(2)
+    assert "blocks are missing, starting without them" not in sim.log_messages

@@ -59,7 +59,7 @@ class Allocator:
         idle_reserve = live.count_idle_reserve()
 
         vod_jobs = [job for job in jobs if job.stage is not Stage.LIVE and not job.is_batch]
-        rows_jobs = [job for job in live.jobs if any(_offer_rows(job))]
+        rows_jobs = _list_next_for_rows(live.jobs, now)
         remaining_cores = max(0, _count_free_cores(jobs, cores) - idle_reserve)
         by_priority = chain(
             self._choose_vod([*vod_jobs, *rows_jobs], cores - reserved_cores, live),
@@ -96,13 +96,14 @@ class Allocator:
         yield from _schedule(self.live_scheduler, live.jobs, build_queue)
 
     def _choose_vod(self, jobs: list[Job], cores: int, live: "LiveShare") -> Iterator[Choice]:
-        limit = LongTaskLimit(jobs, cores)
+        limit = LongTaskLimit({*jobs, *live.jobs}, cores)
 
         def offer_tasks(job: Job) -> Iterator[Choice]:
+            choices = limit.offer_tasks(job)
             if job.stage is not Stage.LIVE:
-                yield from limit.offer_tasks(job)
-            else:
-                yield from takewhile(lambda _: live.count_spare_cores() > 0, _offer_rows(job))
+                return choices
+            rows = (choice for choice in choices if not job.is_live_task(choice.task["name"]))
+            return takewhile(lambda _: live.count_spare_cores() > 0, rows)
 
         def build_queue(job: Job) -> Queue[Choice]:
             return Queue(job.busy_cores - job.live_cores, job.backlog, offer_tasks(job))
@@ -154,17 +155,20 @@ class LiveShare:
 
 
 class LongTaskLimit:
-    """Makes long unchunked videos and captions leave one core to the other jobs."""
+    """Makes long unchunked videos, captions and slow rows leave one core to the other jobs."""
 
     def __init__(self, jobs: Collection[Job], cores: int) -> None:
-        running = sum(job.busy_cores for job in jobs if job.running and job.has_long_tasks)
+        long_jobs = [job for job in jobs if job.running and job.has_long_tasks]
+        running = sum(job.busy_cores - job.live_cores for job in long_jobs)
         self.remaining = max(1, cores - 1) - running
 
     def offer_tasks(self, job: Job) -> Iterator[Choice]:
         for task in job.find_runnable():
-            if job.has_long_tasks:
-                if self.remaining <= 0:
-                    return
+            if job.has_long_tasks and not job.is_live_task(task["name"]):
+                # A broadcast cannot wait for a long upload, so its rows may always have one core.
+                is_entitled = job.stage is Stage.LIVE and job.busy_cores == job.live_cores
+                if self.remaining <= 0 and not is_entitled:
+                    continue
                 self.remaining -= 1
             yield Choice(job, task)
 
@@ -179,10 +183,14 @@ def _choose_batch(jobs: Collection[Job], cores: int, now: float) -> Iterator[Cho
         yield from (Choice(job, task) for task in job.find_stragglers(now))
 
 
-def _offer_rows(job: Job) -> Iterator[Choice]:
-    """Yields the runnable tasks for the rows of a broadcast, oldest first."""
-    tasks = job.find_runnable()
-    return (Choice(job, task) for task in tasks if not job.is_live_task(task["name"]))
+def _list_next_for_rows(broadcasts: list[Job], now: float) -> list[Job]:
+    """Slow rows wait for the others, which would fall behind too if they took turns by task."""
+
+    def has_runnable_rows(job: Job) -> bool:
+        return any(not job.is_live_task(task["name"]) for task in job.find_runnable())
+
+    waiting = list(filter(has_runnable_rows, broadcasts))
+    return [job for job in waiting if not job.defers_rows(now)] or waiting
 
 
 def _list_preemptible(jobs: Collection[Job], cores: int, now: float) -> list[Choice]:

@@ -85,6 +85,7 @@ class BroadcastJob(Job):
         self.function_note: str | None = None
 
         self.video_done_at = now
+        self.rows_done_at: float | None = None
         self.recent_delays_s: deque[float] = deque(maxlen=BEHIND_TASKS)
         self._begin_stage(Stage.LIVE, [])
 
@@ -190,6 +191,8 @@ class BroadcastJob(Job):
         if is_live_task:
             self.video_done_at = now
             self._drop_rendition_if_behind()
+        else:
+            self.rows_done_at = now
 
     def _note_done(self, task: Task, spent_s: float) -> None:
         if self.rows and task["name"] in self.rows.unfinished:
@@ -222,6 +225,32 @@ class BroadcastJob(Job):
             self._forget_failures(task_name)
         else:
             super().give_up_task(task_name, state, reason)
+
+    def add_blocks(self, numbers: set[int], now: float) -> None:
+        """Later blocks keep arriving after a lost one, so they must not extend its timeout."""
+        oldest_missing = min(self.missing_blocks, default=math.inf)
+        if any(number <= oldest_missing for number in numbers):
+            super().add_blocks(numbers, now)
+        else:
+            self.arrived_blocks |= numbers
+
+    def give_up_blocks(self) -> None:
+        """While blocks arrive, the newest missing ones are only on their way."""
+        newest = max(self.arrived_blocks, default=0)
+        overtaken = {number for number in self.missing_blocks if number < newest}
+        self.arrived_blocks |= overtaken or self.missing_blocks
+
+    @property
+    def has_long_tasks(self) -> bool:
+        if self.rows and self.stage is Stage.LIVE:
+            return self.rows.latest_spent_s > USUAL_SEGMENT_S
+        return super().has_long_tasks
+
+    def defers_rows(self, now: float) -> bool:
+        """After a slow task, the rows of other broadcasts go first for as long as it has taken."""
+        if not self.rows or self.rows_done_at is None or not self.has_long_tasks:
+            return False
+        return now < self.rows_done_at + self.rows.latest_spent_s
 
     @property
     def renditions_to_drop(self) -> int:

@@ -212,7 +212,7 @@ class Job:
 
     def give_up_blocks(self) -> None:
         """Lets the pending tasks start without the blocks that are missing."""
-        self.arrived_blocks |= self.missing_blocks
+        raise NotImplementedError
 
     @property
     def missing_blocks(self) -> set[int]:
@@ -284,6 +284,10 @@ class Job:
     def has_long_tasks(self) -> bool:
         """Whether a single task may occupy a core for a long time, as speech-to-text does."""
         return bool(self.early_result)
+
+    def defers_rows(self, now: float) -> bool:
+        """Whether the rows of this broadcast must wait for those of others."""
+        return False
 
     @property
     def renditions_to_drop(self) -> int:

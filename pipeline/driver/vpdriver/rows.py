@@ -1,5 +1,7 @@
 """The rows of a broadcast. Their tasks are never skipped, so they can lag far behind the video."""
 
+import math
+
 from .lookahead import Lookahead
 from .records import RowsProgress, Segment, Task
 
@@ -26,6 +28,8 @@ class LiveRows:
         # These sums calibrate the estimates, which know nothing about the function.
         self.actual_s = 0.0
         self.estimated_s = 0.0
+        # The function counts as slow until a task has shown otherwise.
+        self.latest_spent_s = math.inf
 
     @property
     def wanted_number(self) -> int | None:
@@ -49,6 +53,7 @@ class LiveRows:
         return self.lookahead.add(segment, task)
 
     def complete(self, task: Task, spent_s: float) -> None:
+        self.latest_spent_s = spent_s
         self.actual_s += spent_s
         self.estimated_s += task["cost_s"]
         self.unfinished.remove(task["name"])

@@ -215,6 +215,7 @@ class Supervisor:
             job.no_block_since = now
         elif now - max(job.no_block_since, self.has_workers_changed_at) >= job.block_timeout_s:
             job.give_up_blocks()
+            job.no_block_since = now
             log("blocks are missing, starting without them", job=job.id)
 
     async def _find_stored_blocks(self, job: Job) -> set[int]:
