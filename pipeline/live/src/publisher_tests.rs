@@ -84,7 +84,7 @@ impl Ingest {
     }
 
     /// Relays one publisher of SRT, and drops the data packets for which `is_lost` returns true. It
-    /// gets their numbers, counted from 0.
+    /// gets their numbers, counted from 0. The response that concludes the handshake is lost once.
     async fn start_lossy_network(&self, is_lost: fn(u32) -> bool) -> SocketAddr {
         let socket = UdpSocket::bind((self.fixture.ip, 0)).await.unwrap();
         let address = socket.local_addr().unwrap();
@@ -92,11 +92,16 @@ impl Ingest {
         tokio::spawn(async move {
             let mut publisher = server;
             let mut first_sequence = None;
+            let mut has_lost_conclusion = false;
             let mut buffer = [0; 1500];
             while let Ok((size, source)) = socket.recv_from(&mut buffer).await {
                 let sequence = u32::from_be_bytes(buffer[..4].try_into().unwrap());
                 let is_data = sequence >> 31 == 0;
                 if is_data && is_lost(sequence - *first_sequence.get_or_insert(sequence)) {
+                    continue;
+                }
+                if source == server && !has_lost_conclusion && is_conclusion(&buffer) {
+                    has_lost_conclusion = true;
                     continue;
                 }
                 if source != server {
@@ -170,6 +175,12 @@ impl Ingest {
         });
         address
     }
+}
+
+/// Whether a packet of SRT belongs to the second of the handshake's two exchanges.
+fn is_conclusion(packet: &[u8]) -> bool {
+    let is_handshake = packet[..2] == [0x80, 0];
+    is_handshake && packet[36..40] == [0xFF; 4]
 }
 
 /// Starts ffmpeg with an endless video in real time.

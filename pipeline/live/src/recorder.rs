@@ -22,8 +22,8 @@ use crate::notice::Notice;
 /// Each change of a codec's configuration restarts ffmpeg. A connection gets this many runs, and
 /// one more for each second that it lasts.
 const INITIAL_RUNS: u64 = 5;
-/// ffmpeg only copies packets, so it hangs if it needs this long for the last ones.
-const FINISH_TIMEOUT: Duration = Duration::from_secs(60);
+/// ffmpeg only copies packets, so it hangs if it needs this long to read some or to exit.
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub struct Recorder {
     /// It is `None` once all files are complete.
@@ -145,7 +145,7 @@ async fn feed(
             }
             Report::Media(bytes) => {
                 if let Some(ffmpeg) = running {
-                    ffmpeg.input.write_all(&bytes).await?;
+                    ffmpeg.write(&bytes, HANG_TIMEOUT).await?;
                 }
             }
             Report::Unusable(reason) => bail!(reason),
@@ -174,10 +174,19 @@ impl Ffmpeg {
         Ok(Self { child, input, problem: spawn_local(find_problem(log)) })
     }
 
+    async fn write(&mut self, bytes: &[u8], timeout: Duration) -> anyhow::Result<()> {
+        let write = tokio::time::timeout(timeout, self.input.write_all(bytes));
+        let Ok(result) = write.await else {
+            self.child.start_kill()?;
+            bail!("ffmpeg hangs");
+        };
+        Ok(result?)
+    }
+
     /// Closes the input, and waits until the last file is complete.
     async fn finish(mut self) -> anyhow::Result<()> {
         drop(self.input);
-        let exit = tokio::time::timeout(FINISH_TIMEOUT, self.child.wait()).await;
+        let exit = tokio::time::timeout(HANG_TIMEOUT, self.child.wait()).await;
         let status = exit.context("ffmpeg hangs")??;
 
         if let Some(problem) = self.problem.await? {
@@ -197,4 +206,23 @@ async fn find_problem(log: ChildStderr) -> Option<String> {
         problem = problem.or_else(|| live::explain_log_line(&String::from_utf8_lossy(&line)));
     }
     problem
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_process_that_stops_reading_is_killed() {
+        let mut command = Command::new("sleep");
+        command.arg("600").stdin(Stdio::piped()).kill_on_drop(true);
+        let mut child = command.spawn().unwrap();
+        let input = child.stdin.take().unwrap();
+        let mut ffmpeg = Ffmpeg { child, input, problem: tokio::spawn(async { None }) };
+
+        let more_than_a_pipe_holds = vec![0; 4 << 20];
+        let error = ffmpeg.write(&more_than_a_pipe_holds, Duration::ZERO).await.unwrap_err();
+        assert_eq!(error.to_string(), "ffmpeg hangs");
+        assert!(!ffmpeg.child.wait().await.unwrap().success());
+    }
 }

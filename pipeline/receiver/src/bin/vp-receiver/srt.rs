@@ -42,7 +42,8 @@ fn find_passphrase(stream_id: &str) -> Option<String> {
 
 /// Returns when the publisher has closed the connection.
 pub fn receive() -> anyhow::Result<()> {
-    let connection = accept()?;
+    let listener = Socket::listen(io::stdin().as_raw_fd(), IDLE_TIMEOUT_MS, find_passphrase)?;
+    let connection = accept(listener)?;
     parent::send(&Report::Authenticated)?;
     parent::on_hang_up(move || connection.close())?;
 
@@ -60,6 +61,9 @@ pub fn receive() -> anyhow::Result<()> {
 
         // ffmpeg would take a connection without payload for a damaged stream.
         if !has_begun && !payload.is_empty() {
+            // Until now the publisher may have lacked the last response of the handshake, which
+            // only the listener repeats.
+            listener.close();
             parent::send(&Report::NewFile)?;
             has_begun = true;
         }
@@ -74,14 +78,12 @@ pub fn receive() -> anyhow::Result<()> {
     }
 }
 
-fn accept() -> anyhow::Result<Socket> {
-    let listener = Socket::listen(io::stdin().as_raw_fd(), IDLE_TIMEOUT_MS, find_passphrase)?;
+fn accept(listener: Socket) -> anyhow::Result<Socket> {
     loop {
         // The clock is read first, so that a pause of this process cannot refuse a publisher.
         let is_late =
             LOOKUP.get().is_some_and(|lookup| lookup.answered_at.elapsed() > CHECK_TIMEOUT);
         if let Some(connection) = listener.accept() {
-            listener.close();
             return Ok(connection);
         }
         ensure!(!is_late, "Its passphrase is wrong.");
