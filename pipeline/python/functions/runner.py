@@ -17,6 +17,7 @@ import json
 import math
 import os
 import resource
+import shutil
 import socket
 import sys
 import time
@@ -315,7 +316,8 @@ class Supervisor:
         if isinstance(error, ModuleNotFoundError):
             return f"{message}; pin its package in requirements.txt"
         if isinstance(error, OSError) and error.errno in (errno.ENOSYS, errno.EACCES):
-            return f"{message}; the sandbox allows no network, processes or files outside its home"
+            forbidden = "network, processes, asyncio, chdir or files outside its home"
+            return f"{message}; the sandbox allows no {forbidden}"
         return message
 
     def shorten_paths(self, text: str) -> str:
@@ -429,6 +431,10 @@ def main(directory: str) -> None:
     # The files are reached through a descriptor, because the sandbox's user may be unable to search
     # the directories above them. OpenCV and `Path.resolve` would replace that by the real path.
     os.path.realpath = lambda path, strict=False: os.path.abspath(path)
+    # The sandbox cannot confine changes of a file's mode or times, so it allows none. Copies into
+    # the home would otherwise fail.
+    os.chmod = lambda *_, **__: None
+    shutil.copystat = lambda *_, **__: None
     sys.path[0] = directory
 
     serve(take_socket(), Supervisor(directory))

@@ -80,8 +80,11 @@ pub fn build_filter(further_calls: &[c_long]) -> Result<BpfProgram, BackendError
     rules.insert(libc::SYS_prlimit64, vec![match_argument(0, SeccompCmpOp::Eq, 0)?]);
 
     // These commands exclude F_SETOWN, with which it could send signals to another process.
+    // The three after F_SETFL lock files, which SQLite needs.
+    let may_lock = further_calls.contains(&libc::SYS_flock);
+    let last_command = if may_lock { libc::F_SETLKW } else { libc::F_SETFL };
     let fcntl_commands = vec![
-        match_argument(1, SeccompCmpOp::Le, libc::F_SETFL as u64)?,
+        match_argument(1, SeccompCmpOp::Le, last_command as u64)?,
         match_argument(1, SeccompCmpOp::Eq, libc::F_DUPFD_CLOEXEC as u64)?,
     ];
     rules.insert(libc::SYS_fcntl, fcntl_commands);

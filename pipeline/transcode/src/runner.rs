@@ -1,9 +1,11 @@
 //! The Python process in which a function runs. It outlives its task, so that a model is loaded
 //! once for each core. `pipeline/python/functions/runner.py` is the other side.
 
-use std::fs;
-use std::io::{self, IsTerminal, Read, Write};
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, IsTerminal, Write};
 use std::os::fd::{BorrowedFd, OwnedFd};
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -26,6 +28,7 @@ use crate::tools::{CRASH_SIGNALS, Tools};
 
 const SCRIPT: &str = include_str!("../../python/functions/runner.py");
 const STATUS_FILE: &str = "function-status.json";
+const STATUS_BYTES: usize = 64;
 const MAX_MESSAGE_BYTES: u64 = 64_000;
 const MAX_CAUSE_CHARS: usize = 300;
 /// This much of what a function prints in one task is logged.
@@ -68,13 +71,6 @@ pub enum Status {
 }
 
 impl Status {
-    /// Reads the status of the runner with this home directory.
-    pub fn read(home: &Scratch) -> Self {
-        let file = home.open_file(STATUS_FILE).map(|file| file.take(MAX_MESSAGE_BYTES));
-        let json = file.and_then(io::read_to_string).unwrap_or_default();
-        serde_json::from_str(&json).unwrap_or_default()
-    }
-
     /// Writes the sentence for a failure of the function `name` in this state.
     pub fn blame(self, name: &str, cause: &str) -> String {
         let moment = match self {
@@ -84,6 +80,33 @@ impl Status {
         };
         let cause = shorten(cause);
         format!("The function {name} failed{moment}: {}.", cause.trim_end_matches(['.', ' ']))
+    }
+}
+
+/// The directory of a runner, through which a task watches it.
+#[derive(Debug)]
+pub struct Home {
+    directory: Scratch,
+    /// This stays open, because a function may delete all files in its home.
+    status_file: File,
+    pid: u32,
+}
+
+impl Home {
+    pub fn read_status(&self) -> Status {
+        let mut json = [0; STATUS_BYTES];
+        let size = self.status_file.read_at(&mut json, 0).unwrap_or_default();
+        serde_json::from_slice(&json[..size]).unwrap_or_default()
+    }
+
+    /// Includes the open files that have no name, such as those of Python's `TemporaryFile`.
+    pub fn count_bytes(&self) -> u64 {
+        let descriptors = fs::read_dir(format!("/proc/{}/fd", self.pid)).into_iter().flatten();
+        let open_files = descriptors.flatten().flat_map(|link| fs::metadata(link.path()));
+        let unnamed_files = open_files.filter(|file| file.nlink() == 0);
+        // A file can have several descriptors, for example if it is mapped into memory.
+        let sizes: BTreeMap<_, _> = unnamed_files.map(|file| (file.ino(), file.len())).collect();
+        self.directory.count_bytes() + sizes.values().sum::<u64>()
     }
 }
 
@@ -122,7 +145,7 @@ pub struct Runner {
     /// Logs what the function prints, and yields the last line once Python has exited.
     log: JoinHandle<String>,
     printed_bytes: Arc<AtomicUsize>,
-    pub home: Arc<Scratch>,
+    pub home: Arc<Home>,
     key: RunnerKey,
     _environment: Environment,
 }
@@ -134,19 +157,21 @@ impl Runner {
         key: RunnerKey,
         step: &FunctionStep,
     ) -> Result<Self, Failure> {
-        let home = Scratch::new()?;
+        let directory = Scratch::new()?;
         // This allocates the file's block, so that a full disk is not blamed on the function.
-        fs::write(home.path(STATUS_FILE), " ")?;
+        fs::write(directory.path(STATUS_FILE), " ")?;
+        let status_file = directory.open_file(STATUS_FILE)?;
         let (socket, childs_socket) = std::os::unix::net::UnixStream::pair()?;
         socket.set_nonblocking(true)?;
 
         let stdin = OwnedFd::from(childs_socket).into();
         let mut python = tools.spawn("Python", stdin, Stdio::null(), || {
-            let mut command = environment.build_command(home.root(), SCRIPT)?;
+            let mut command = environment.build_command(directory.root(), SCRIPT)?;
             command.arg(environment.files_path()).envs(VARIABLES);
             Ok(command)
         })?;
         let stderr = python.stderr.take().ok_or_else(|| Failure::missing("Python's stderr"))?;
+        let pid = python.id().ok_or_else(|| Failure::missing("Python's process id"))?;
         let printed_bytes = Arc::new(AtomicUsize::new(0));
 
         Ok(Self {
@@ -154,7 +179,7 @@ impl Runner {
             socket: BufReader::new(UnixStream::from_std(socket)?),
             log: tokio::spawn(log_prints(step.name.clone(), stderr, printed_bytes.clone())),
             printed_bytes,
-            home: Arc::new(home),
+            home: Arc::new(Home { directory, status_file, pid }),
             key,
             _environment: environment,
         })
@@ -190,7 +215,7 @@ impl Runner {
 
         let exit = self.python.wait().await?;
         let last_line = (&mut self.log).await?;
-        let status = Status::read(&self.home);
+        let status = self.home.read_status();
         let cause = match exit.signal() {
             Some(signal) if signal == Signal::XCPU.as_raw() => {
                 "it needs too much CPU time; make it faster, or raise its TIMEOUT_S".to_owned()

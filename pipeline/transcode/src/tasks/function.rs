@@ -14,8 +14,7 @@ use vp_sandbox::create_pipe;
 
 use super::attempt::Attempt;
 use crate::failure::Failure;
-use crate::runner::{Exception, Response, Runner, RunnerKey, Status};
-use crate::scratch::Scratch;
+use crate::runner::{Exception, Home, Response, Runner, RunnerKey, Status};
 use crate::tools::{Exit, Position, Tools};
 
 const MAX_HOME_GB: u64 = 4;
@@ -105,13 +104,13 @@ async fn run_in(
     let python = async { check_response(&step.name, runner.wait(&step.name).await?) };
     let processes = async { tokio::try_join!(python, ffmpegs) };
 
-    let progress = || (position.get(), Status::read(&home), encoded.get());
-    let runs_function = || Status::read(&home) != Status::Waiting;
+    let progress = || (position.get(), home.read_status(), encoded.get());
+    let runs_function = || home.read_status() != Status::Waiting;
     let (function_failure, (decoder_exit, encoder_exit)) = tokio::select! {
         results = processes => results?,
         failure = watch_home(&step.name, &home) => return Err(failure),
         Err(failure) = tools.run_watchdog("The task", input_bytes, progress, runs_function) => {
-            return Err(explain_watchdog(&step.name, failure, Status::read(&home)));
+            return Err(explain_watchdog(&step.name, failure, home.read_status()));
         }
     };
     if function_failure.is_none() {
@@ -128,12 +127,12 @@ async fn run_in(
 }
 
 /// Returns once the home is too large. It can last for a whole broadcast, on a disk that all share.
-async fn watch_home(name: &str, home: &Scratch) -> Failure {
+async fn watch_home(name: &str, home: &Home) -> Failure {
     while home.count_bytes() <= MAX_HOME_GB * 1_000_000_000 {
         sleep(HOME_CHECK_INTERVAL).await;
     }
     let cause = format!("its home has more than {MAX_HOME_GB} GB of files; delete temporary ones");
-    Failure::Function { reason: Status::read(home).blame(name, &cause), traceback: None }
+    Failure::Function { reason: home.read_status().blame(name, &cause), traceback: None }
 }
 
 /// Runs the decoders in turn, and returns the exit of the pass's own. A neighbour that cannot be

@@ -26,6 +26,8 @@ use crate::runner::shorten;
 
 const LOST_INPUT: &str =
     "A function got no frames, because they were lost or could not be decoded.";
+const GIVEN_UP: &str = "A function could not run, because its task failed on every attempt. \
+    It may need more memory than the workers have.";
 
 pub async fn write_rows(
     attempt: &Attempt<'_>,
@@ -43,7 +45,12 @@ pub async fn write_rows(
     let chunk = require_chunk(&segment)?;
 
     // The driver takes the blocks from a task that it has given up.
-    let has_video = !task.blocks.is_empty() && fetch_video(attempt, &segment, INPUT).await?;
+    let gap_reason = if task.blocks.is_empty() {
+        Some(GIVEN_UP)
+    } else {
+        let has_video = fetch_video(attempt, &segment, INPUT).await?;
+        (!has_video).then_some(LOST_INPUT)
+    };
     let around = fetch_surroundings(attempt, &renditions, chunk, EntryPoint::Rows).await?;
     let job = attempt.commands(source, &renditions);
     let commands = LiveCommands { job, track: live::video_track(source)?, around: &around };
@@ -51,7 +58,7 @@ pub async fn write_rows(
     let mut report = Report::default();
     let mut first_failure = None;
     for index in renditions.find_functions(EntryPoint::Rows) {
-        let (mut rows, mut failure) = call_function(attempt, &commands, index, has_video).await?;
+        let (mut rows, mut failure) = call_function(attempt, &commands, index, gap_reason).await?;
 
         let package = Package::Rows { function: index };
         for (name, _) in renditions.packages.iter().filter(|(_, other)| *other == package) {
@@ -91,17 +98,17 @@ fn find_gap(rows: &[u8]) -> Option<FunctionFailure> {
     Some(FunctionFailure { reason, traceback: None })
 }
 
-/// Returns the rows of one function, and why they have a gap.
+/// Returns the rows of one function, and why they have a gap. With a `gap_reason` it is not called.
 async fn call_function(
     attempt: &Attempt<'_>,
     commands: &LiveCommands<'_>,
     index: usize,
-    has_video: bool,
+    gap_reason: Option<&str>,
 ) -> Result<(Vec<u8>, Option<FunctionFailure>), Failure> {
     let Some(pass) = commands.create_rows_pass(index) else { return Ok((Vec::new(), None)) };
-    let lost_input = FunctionFailure { reason: LOST_INPUT.to_owned(), traceback: None };
-    if !has_video {
-        return Ok((commands.write_gap(index, LOST_INPUT), Some(lost_input)));
+    let fail_with = |reason: &str| FunctionFailure { reason: reason.to_owned(), traceback: None };
+    if let Some(reason) = gap_reason {
+        return Ok((commands.write_gap(index, reason), Some(fail_with(reason))));
     }
 
     let failure = match function::run_checked(attempt, pass).await {
@@ -112,7 +119,9 @@ async fn call_function(
             return Ok((rows, failure));
         }
         Err(Failure::Function { reason, traceback }) => FunctionFailure { reason, traceback },
-        Err(Failure::Bad(_) | Failure::Crashed(_)) if attempt.try_degrade() => lost_input,
+        Err(Failure::Bad(_) | Failure::Crashed(_)) if attempt.try_degrade() => {
+            fail_with(LOST_INPUT)
+        }
         Err(failure) => return Err(failure),
     };
     Ok((commands.write_gap(index, &failure.reason), Some(failure)))

@@ -189,13 +189,16 @@ def rows(frame):
 #[ignore = "needs ffmpeg: run make test"]
 async fn a_function_has_a_home_with_directories_and_may_yield_tensors() {
     let code = "
-import array, pathlib, tempfile
+import array, pathlib, shutil, sqlite3, tempfile
 EVERY_S = 60
 cache = pathlib.Path.home() / '.cache/library'
 cache.mkdir(parents=True)
 with tempfile.TemporaryDirectory() as directory:
     pathlib.Path(directory, 'model').write_text('weights')
-    pathlib.Path(directory, 'model').rename(cache / 'model')
+    pathlib.Path(directory, 'model').rename(cache / 'original')
+shutil.copy(cache / 'original', cache / 'copy')
+shutil.copy2(cache / 'copy', cache / 'model')
+sqlite3.connect(cache / 'index.db').execute('create table models (name)')
 def rows(frame):
     yield {'model': (cache / 'model').read_text(), 'tensor': array.array('i', [1, 2]),
            'has_features': 'flags' in open('/proc/cpuinfo').read()}
@@ -323,6 +326,9 @@ async fn slow_an_exception_fails_the_job_with_the_time_of_its_frame() {
 #[tokio::test]
 #[ignore = "needs ffmpeg: run make e2e"]
 async fn slow_wrong_results_crashes_and_exceeded_limits_fail_the_job() {
+    let large_file = "open('big', 'w').truncate(5 << 30); __import__('time').sleep(60)";
+    let large_unnamed_file =
+        "f = open('big', 'w'); os.unlink('big'); f.truncate(5 << 30); __import__('time').sleep(60)";
     for (entry_point, statement, cause) in [
         ("transform", "return", "must return an array"),
         ("transform", "return frame.pixels / 2", "not float64"),
@@ -334,7 +340,9 @@ async fn slow_wrong_results_crashes_and_exceeded_limits_fail_the_job() {
         ("transform", "sum(itertools.count())", "TIMEOUT_S"),
         ("transform", "bytearray(400 << 20)", "more than 300 MB"),
         ("rows", "os.fork()", "the sandbox allows no"),
-        ("rows", "open('big', 'w').truncate(5 << 30); __import__('time').sleep(60)", "than 4 GB"),
+        ("rows", large_file, "than 4 GB"),
+        ("rows", large_unnamed_file, "than 4 GB"),
+        ("rows", "list(map(os.unlink, os.listdir())); ctypes.string_at(0)", "crashed"),
         ("rows", "input()", "OSError"),
         ("rows", "return 5", "must be a dict"),
         ("rows", "return {'a': {1}}", "not JSON serializable"),

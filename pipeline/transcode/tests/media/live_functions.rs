@@ -85,6 +85,18 @@ def rows(frame):
 
 #[tokio::test]
 #[ignore = "needs ffmpeg: run make test"]
+async fn the_gap_of_a_task_that_the_driver_has_given_up_does_not_blame_the_video() {
+    let harness = Harness::new("def rows(frame): yield {}").await;
+    let (plan, segments) = broadcast(&harness, ROWS).await;
+
+    let mut task = segments[0].rows.clone().unwrap();
+    task.blocks.clear();
+    let outcome = harness.fixture.runner.run_task(&plan, &task).await.unwrap();
+    assert!(outcome.reason.unwrap().contains("failed on every attempt"));
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg: run make test"]
 async fn a_process_that_has_failed_does_not_get_the_next_segment() {
     let code = "
 EVERY_S = 1
