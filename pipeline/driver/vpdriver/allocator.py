@@ -155,16 +155,23 @@ class LiveShare:
 
 
 class LongTaskLimit:
-    """Makes long unchunked videos, captions and slow rows leave one core to the other jobs."""
+    """Makes long unchunked videos and captions leave one core to the other jobs.
+
+    Slow rows do so too, but only beside another broadcast with rows, because it adds to their lag.
+    """
 
     def __init__(self, jobs: Collection[Job], cores: int) -> None:
-        long_jobs = [job for job in jobs if job.running and job.has_long_tasks]
+        self.limits_rows = sum(job.has_rows and job.stage is Stage.LIVE for job in jobs) > 1
+        long_jobs = [job for job in jobs if job.running and self._applies_to(job)]
         running = sum(job.busy_cores - job.live_cores for job in long_jobs)
         self.remaining = max(1, cores - 1) - running
 
+    def _applies_to(self, job: Job) -> bool:
+        return job.has_long_tasks and (job.stage is not Stage.LIVE or self.limits_rows)
+
     def offer_tasks(self, job: Job) -> Iterator[Choice]:
         for task in job.find_runnable():
-            if job.has_long_tasks and not job.is_live_task(task["name"]):
+            if self._applies_to(job) and not job.is_live_task(task["name"]):
                 # A broadcast cannot wait for a long upload, so its rows may always have one core.
                 is_entitled = job.stage is Stage.LIVE and job.busy_cores == job.live_cores
                 if self.remaining <= 0 and not is_entitled:

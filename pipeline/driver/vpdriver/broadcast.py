@@ -78,6 +78,7 @@ class BroadcastJob(Job):
         self.lookahead = Lookahead(transform_lookahead_s or 0)
 
         rows_lookahead_s = planned.get("rows_lookahead_s")
+        self.has_rows = rows_lookahead_s is not None
         self.rows: LiveRows | None = None
         if rows_lookahead_s is not None:
             self.rows = LiveRows(rows_lookahead_s, published.get("rows"))

@@ -86,6 +86,8 @@ class Job:
     retry_patience_s: float
     # Only a broadcast sets this, because its live tasks can then be arbitrarily slow.
     has_transform = False
+    # Only a broadcast sets this, because its rows have tasks of their own.
+    has_rows = False
 
     def __init__(self, plan: Plan, now: float) -> None:
         """The constructor of a subclass must then begin the first stage."""
