@@ -155,7 +155,7 @@ fn the_next_node_of_a_lost_zone_waits_until_the_slots_of_the_previous_one_have_m
     let gates = format!("{:?}", detect_failures(&s.state, &s.obs).gates);
     assert!(gates.contains("ZoneEvacuation"), "{gates}");
     s.apply_plan();
-    assert_eq!(s.newly_lost(), ["i-3"]);
+    assert_eq!(s.newly_lost(), ["i-2"]);
 }
 
 #[test]

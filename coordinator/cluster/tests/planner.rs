@@ -6,7 +6,8 @@ use vp_cluster::{Action, Phase};
 
 #[test]
 fn all_slots_are_assigned_and_a_quorum_is_spread_over_the_zones() {
-    let s = Fixture::healthy();
+    let mut s = Fixture::of(spec(), "abcab");
+    s.settle();
     let zones = ["zookeeper-1", "zookeeper-2", "zookeeper-3"].map(|id| s.zone_of(id));
     assert_eq!(BTreeSet::from(zones).len(), 3);
     assert!(s.state.slots.values().all(|slot| slot.holder.is_some()));
@@ -66,6 +67,21 @@ fn a_node_gets_slots_only_while_it_is_ready_and_only_as_many_as_its_memory_holds
     let mut huge = spec();
     huge.roles.values_mut().for_each(|role| role.memory_mib = u32::MAX);
     assert_eq!(Fixture::of(huge, "abc").plan(), []);
+}
+
+#[test]
+fn a_node_that_joins_long_before_the_others_keeps_room_for_a_member_of_each_quorum() {
+    let mut s = Fixture::of(spec(), "a");
+    s.node_mut("i-1").memory_mib = 999;
+    s.apply_plan();
+
+    for (node, zone) in [("i-2", "b"), ("i-3", "c")] {
+        s.join(node, zone);
+    }
+    s.apply_plan();
+
+    let vacant = s.state.slots.iter().filter(|(_, slot)| slot.holder.is_none());
+    assert_eq!(vacant.map(|(id, _)| id.to_string()).collect::<Vec<_>>(), [""; 0]);
 }
 
 #[test]

@@ -28,7 +28,8 @@ use crate::{
     ensembles::zookeeper::find_waiting_voter,
     failure_detector::hangs,
     model::{
-        Action, ClusterState, Gate, GateReason, Lifecycle, NodeId, Observations, Plan, Proof, Slot,
+        Action, ClusterState, Fencing, Gate, GateReason, Lifecycle, NodeId, Observations, Plan,
+        Proof, Slot,
     },
 };
 use builder::PlanBuilder;
@@ -129,9 +130,16 @@ impl<'a> PlanBuilder<'a> {
         }
     }
 
-    /// Assigns the other slots without a holder.
+    /// Assigns the other slots without a holder. The members of quorums come first, because each
+    /// needs a node of its own. Other slots could fill that node for good if it joins early.
     fn assign(&mut self) {
-        for (id, slot) in self.state.slots.iter().filter(|(_, slot)| slot.node.is_none()) {
+        let state = self.state;
+        let movable = state.slots.iter().filter(|(_, slot)| slot.node.is_none());
+        let (members, others): (Vec<_>, Vec<_>) = movable.partition(|(id, _)| {
+            state.role(id).is_some_and(|role| role.fencing == Fencing::Quorum)
+        });
+
+        for (id, slot) in members.into_iter().chain(others) {
             let is_vacant = slot.holder.is_none() || self.unassigned.contains(id);
             let Some((role_name, role)) = self
                 .state
