@@ -39,6 +39,8 @@ interface Options {
   onTracks: (tracks: Tracks) => void;
   /** It gets what to add to the player's time for the job's. Safari cannot tell while live. */
   onOffset?: (offsetS: number) => void;
+  /** It gets the player's time at which the playlist begins, which advances while live. */
+  onPlaylistStart?: (startS: number) => void;
 }
 
 /** Loads hls.js ahead of time, so that a preview starts sooner. */
@@ -104,6 +106,10 @@ function loadPlaylist(element: HTMLMediaElement, source: string, options: Option
     // hls.js counts from the first segment of the playlist as it was when the player opened.
     player.on(HlsPlayer.Events.INIT_PTS_FOUND, (_, { id, initPTS, timescale }) => {
       if (id === "main") options.onOffset?.(initPTS / timescale - SEGMENT_OFFSET_S);
+    });
+
+    player.on(HlsPlayer.Events.LEVEL_UPDATED, (_, { details }) => {
+      options.onPlaylistStart?.(details.fragmentStart);
     });
 
     let lastRetryUnixMs = 0;

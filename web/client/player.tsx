@@ -78,6 +78,7 @@ function Media({ job, playback }: { job: Job; playback: Playback }) {
   const player = useRef<HTMLVideoElement>(null);
   const [tracks, onTracks] = useState<Tracks>();
   const [offsetS, onOffset] = useState<number>();
+  const [startS, onPlaylistStart] = useState(0);
   /** The result continues at the position where the preview has stopped. */
   const resumePosition = useRef(0);
   const isUserSelected = playback.seconds !== undefined;
@@ -98,7 +99,8 @@ function Media({ job, playback }: { job: Job; playback: Playback }) {
     const seconds = playback.seconds ?? resumePosition.current;
     onTracks(undefined);
     onOffset(undefined);
-    const stop = loadMedia(element, playback.source, { seconds, audio, onTracks, onOffset });
+    const options = { seconds, audio, onTracks, onOffset, onPlaylistStart };
+    const stop = loadMedia(element, playback.source, options);
     return () => {
       resumePosition.current = element.currentTime;
       element.defaultPlaybackRate = element.playbackRate;
@@ -149,7 +151,8 @@ function Media({ job, playback }: { job: Job; playback: Playback }) {
   const isExcerpt = result.outputs.some(
     (output) => output.kind === "excerpt" && getOutputUrl(result, output) === playback.source,
   );
-  const screen = offsetS === undefined || isExcerpt ? undefined : { element: player, offsetS };
+  const screen =
+    offsetS === undefined || isExcerpt ? undefined : { element: player, offsetS, startS };
 
   return (
     <div class="player">

@@ -22,6 +22,8 @@ export interface Screen {
   element: RefObject<HTMLVideoElement | null>;
   /** Adding this to the player's time gives that of rows. */
   offsetS: number;
+  /** A live video has nothing before this time of the player. */
+  startS: number;
 }
 
 /** The frame that is on screen. Its time is that of rows. */
@@ -145,11 +147,13 @@ function RowText({ row }: { row: RowEntry }) {
   );
 }
 
-function seekToRow(job: Job, { element, offsetS }: Screen, row: RowEntry): void {
+function seekToRow(job: Job, { element, offsetS, startS }: Screen, row: RowEntry): void {
   const positionS = row.timeS - offsetS + SEEK_MARGIN_S;
-  if (job.live && positionS < 0) {
+  if (job.live && positionS < startS) {
     showNotices("The live video no longer has this moment. You can see it in the recording.");
   } else if (element.current) {
+    // The row's frame would otherwise be gone at once.
+    element.current.pause();
     element.current.currentTime = positionS;
   }
 }

@@ -126,6 +126,25 @@ test("a broadcast lists its latest rows with their lag and gaps, and draws them"
   await card.getByText("No new rows. No valid row begins at this position.").waitFor();
 });
 
+test("a click says so if the live playlist has moved past the row", async () => {
+  const broadcast = await submitBroadcast(harness, "Porch", "paul");
+  await broadcast.plan();
+  await broadcast.storeVideo(0);
+  await broadcast.addRows(0, formatRows([{ time_s: 1, ...CAT }]));
+  await broadcast.report(0, 2);
+  const page = await openAppAs("paul");
+  const card = findCard(page, "Porch");
+  await pausePlayer(card);
+
+  await broadcast.storeVideo(2);
+  await broadcast.report(2, 30);
+  const notice = page.getByText("The live video no longer has this moment.");
+  await waitUntil("the player has the new playlist", async () => {
+    await card.getByRole("button", { name: "0:01 cat" }).click();
+    return notice.isVisible();
+  });
+});
+
 test("a click on a file's row seeks, and its box stays on the frame at any size", async () => {
   // The dog is not on the first page that the service sends.
   const padding = Array.from({ length: 60 }, () => ({ time_s: 20, text: "x".repeat(20_000) }));
@@ -156,6 +175,9 @@ test("a click on a file's row seeks, and its box stays on the frame at any size"
   await waitForLabels(card, []);
   await video.evaluate((video: HTMLVideoElement) => video.play());
   await page.waitForFunction(() => document.querySelector(".box")?.textContent === "cat");
+
+  await card.getByRole("button", { name: "0:40 dog" }).click();
+  assert.ok(await video.evaluate((video: HTMLVideoElement) => video.paused));
 });
 
 test("boxes are drawn on HLS, but not on an excerpt, which has other times", async () => {
