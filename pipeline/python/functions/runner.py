@@ -33,6 +33,7 @@ from typing import BinaryIO
 import numpy as np
 
 STATUS_FILE = "function-status.json"
+# Each status is padded to this size, so that it overwrites all of the previous one.
 STATUS_BYTES = 64
 MAX_SETTINGS_BYTES = 1 << 16
 

@@ -58,7 +58,7 @@ const RECEIVER_MEMORY_BYTES: u64 = 192 << 20;
 pub enum Profile {
     /// It reads and writes plain files, as ffmpeg and the receiver of RTMP do.
     Plain,
-    /// It can also create directories, read the processor's features and receive descriptors.
+    /// It can also create directories, lock files, read the CPU's features and receive descriptors.
     Python,
     /// It can also use a UDP socket that it has inherited.
     Srt,
@@ -182,13 +182,7 @@ fn confine(
         }
         Confinement::WithoutLandlock => None,
     };
-    let further_calls = match profile {
-        Profile::Plain => &[],
-        Profile::Python => system_calls::FOR_PYTHON,
-        Profile::Srt => system_calls::FOR_SRT,
-    };
-    let filter =
-        system_calls::build_filter(further_calls).context("building the seccomp filter")?;
+    let filter = system_calls::build_filter(profile).context("building the seccomp filter")?;
 
     let mut command = Command::new(binary);
     command.env_clear();

@@ -8,6 +8,8 @@ use seccompiler::{
     SeccompFilter, SeccompRule,
 };
 
+use crate::Profile;
+
 #[rustfmt::skip]
 const ALLOWED: &[c_long] = &[
     // It reads and writes files.
@@ -42,7 +44,7 @@ const ALLOWED_ON_ARCHITECTURE: &[c_long] = &[];
 
 /// Libraries keep caches in directories, and a function's process gets its pipes over a socket.
 #[rustfmt::skip]
-pub const FOR_PYTHON: &[c_long] = &[
+const FOR_PYTHON: &[c_long] = &[
     libc::SYS_mkdirat, libc::SYS_flock, libc::SYS_fsync, libc::SYS_fdatasync, libc::SYS_recvmsg,
     #[cfg(target_arch = "x86_64")] libc::SYS_mkdir,
     #[cfg(target_arch = "x86_64")] libc::SYS_rmdir,
@@ -57,14 +59,20 @@ const MKDIR_CALLS: &[(c_long, u8)] = &[
 
 /// None of these creates or connects a socket.
 #[rustfmt::skip]
-pub const FOR_SRT: &[c_long] = &[
+const FOR_SRT: &[c_long] = &[
     libc::SYS_recvmsg, libc::SYS_sendmsg, libc::SYS_getsockname, libc::SYS_getsockopt,
     libc::SYS_setsockopt,
 ];
 
 /// Builds a filter under which every other call fails with ENOSYS. That makes glibc use `clone`
 /// instead of `clone3`, whose flags a filter cannot read, and makes `abort` end with SIGSEGV.
-pub fn build_filter(further_calls: &[c_long]) -> Result<BpfProgram, BackendError> {
+pub fn build_filter(profile: Profile) -> Result<BpfProgram, BackendError> {
+    let further_calls = match profile {
+        Profile::Plain => &[],
+        Profile::Python => FOR_PYTHON,
+        Profile::Srt => FOR_SRT,
+    };
+
     // A call with an empty list of rules is allowed with any arguments.
     let mut rules = BTreeMap::new();
     for call in ALLOWED.iter().chain(ALLOWED_ON_ARCHITECTURE).chain(further_calls) {
@@ -81,8 +89,7 @@ pub fn build_filter(further_calls: &[c_long]) -> Result<BpfProgram, BackendError
 
     // These commands exclude F_SETOWN, with which it could send signals to another process.
     // The three after F_SETFL lock files, which SQLite needs.
-    let may_lock = further_calls.contains(&libc::SYS_flock);
-    let last_command = if may_lock { libc::F_SETLKW } else { libc::F_SETFL };
+    let last_command = if profile == Profile::Python { libc::F_SETLKW } else { libc::F_SETFL };
     let fcntl_commands = vec![
         match_argument(1, SeccompCmpOp::Le, last_command as u64)?,
         match_argument(1, SeccompCmpOp::Eq, libc::F_DUPFD_CLOEXEC as u64)?,

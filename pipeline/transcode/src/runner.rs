@@ -28,7 +28,7 @@ use crate::tools::{CRASH_SIGNALS, Tools};
 
 const SCRIPT: &str = include_str!("../../python/functions/runner.py");
 const STATUS_FILE: &str = "function-status.json";
-const STATUS_BYTES: usize = 64;
+const MAX_STATUS_BYTES: usize = 256;
 const MAX_MESSAGE_BYTES: u64 = 64_000;
 const MAX_CAUSE_CHARS: usize = 300;
 /// This much of what a function prints in one task is logged.
@@ -89,12 +89,12 @@ pub struct Home {
     directory: Scratch,
     /// This stays open, because a function may delete all files in its home.
     status_file: File,
-    pid: u32,
+    pub pid: u32,
 }
 
 impl Home {
     pub fn read_status(&self) -> Status {
-        let mut json = [0; STATUS_BYTES];
+        let mut json = [0; MAX_STATUS_BYTES];
         let size = self.status_file.read_at(&mut json, 0).unwrap_or_default();
         serde_json::from_slice(&json[..size]).unwrap_or_default()
     }
@@ -183,10 +183,6 @@ impl Runner {
             key,
             _environment: environment,
         })
-    }
-
-    pub fn pid(&self) -> Option<u32> {
-        self.python.id()
     }
 
     /// Begins a task, which reads `frames` and writes `output`. If the process has died,
