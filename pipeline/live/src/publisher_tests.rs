@@ -262,7 +262,12 @@ async fn srt_is_refused_without_the_current_passphrase() {
     ] {
         assert!(!succeeds(publish(&ingest.srt_url(&options), &CLIP)).await, "{options}");
     }
-    ingest.fixture.store.head(BUCKET, &keys::notice("ada", ID)).await.unwrap();
+    // The publisher learns of its refusal a second before live ingest does.
+    let notice = keys::notice("ada", ID);
+    wait_until("the stream has a notice", DEADLINE, async || {
+        ingest.fixture.store.find(BUCKET, &notice).await.unwrap()
+    })
+    .await;
 
     let url = ingest.srt_url(&format!("passphrase={PASSPHRASE}"));
     assert!(succeeds(publish(&url, &["-t", "0.2"])).await);
