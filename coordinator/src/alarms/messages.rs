@@ -70,7 +70,6 @@ impl Message<'_> {
             "annotations": {
                 "summary": alarm.to_string(),
                 "description": describe(alarm),
-                "runbook_url": alarm.kind.runbook(),
             },
             "startsAt": rfc3339(*since_unix_ms),
             "endsAt": ends_at,
@@ -79,9 +78,9 @@ impl Message<'_> {
     }
 }
 
+/// Names a command in place of a `runbook_url`, because a cluster knows no address of the book.
 fn describe(alarm: &Alarm) -> String {
-    let code = alarm.kind.code();
-    format!("{alarm}\nRunbook: run 'vpctl alarms runbook {code}', or see {}", alarm.kind.runbook())
+    format!("{alarm}\nRunbook: run 'vpctl alarms runbook {}'", alarm.kind.code())
 }
 
 /// Returns the entries that all alerts have in the object `field`.
@@ -116,6 +115,9 @@ mod tests {
         assert_eq!(first["status"], "firing");
         assert_eq!(first["commonLabels"], json!({"alertname": "low_volume", "cluster": "prod"}));
         assert_eq!(first["alerts"][0]["endsAt"], NO_END);
+        let annotations = first["alerts"][0]["annotations"].to_string();
+        assert!(annotations.contains("vpctl alarms runbook low_volume"), "{annotations}");
+        assert!(!annotations.contains("docs/"), "a pager cannot follow a path: {annotations}");
         assert_ne!(first["alerts"][0]["fingerprint"], first["alerts"][1]["fingerprint"]);
 
         let (subject, last) = render(Vec::new(), low_volume("kafka-1", 5));

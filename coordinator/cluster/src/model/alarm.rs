@@ -202,11 +202,6 @@ impl AlarmKind {
     pub fn grace_ms(&self) -> u64 {
         self.policy().grace_s * 1000
     }
-
-    /// Returns the link to its runbook, relative to the repository.
-    pub fn runbook(&self) -> String {
-        format!("docs/operating/runbooks.md#{}", self.code())
-    }
 }
 
 impl fmt::Display for AlarmKind {
