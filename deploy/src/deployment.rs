@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use vp_aws::autoscaling::Groups;
 use vp_aws::ec2::Compute;
 use vp_aws::s3::ObjectStore;
+use vp_aws::topics::Topics;
 use vp_aws::{Session, queues::Queues, secrets::Secrets, snapshots::Snapshots};
 use vp_common::ports::{RTMP_PORT, RTMPS_PORT, SRT_PORT};
 use vp_jobs::keys::BATCH_ACCESS;
@@ -30,6 +31,7 @@ pub struct Deployment {
     pub(crate) queues: Queues,
     pub(crate) secrets: Secrets,
     pub(crate) snapshots: Snapshots,
+    pub(crate) topics: Topics,
 }
 
 impl Deployment {
@@ -44,6 +46,7 @@ impl Deployment {
             queues: Queues::new(session.shared()),
             secrets: Secrets::new(session.shared()),
             snapshots: Snapshots::new(session.shared()),
+            topics: Topics::new(session.shared()),
         }
     }
 

@@ -1,5 +1,6 @@
 //! Removes a cluster, and lets a later one continue with the same buckets.
 
+use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use vp_aws::ec2::Instance;
@@ -17,11 +18,32 @@ use crate::progress::Progress;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A volume may still be attached shortly after the termination of its instance.
 const DETACH_TIMEOUT: Duration = Duration::from_secs(120);
+/// CloudWatch expects a heartbeat in every minute (`SilenceAlarm` in the template).
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Deployment {
     /// Removes everything that costs money, except the buckets. Returns the resources that
     /// CloudFormation could not delete in an earlier call, each with its reason.
     pub async fn down(&self, progress: Progress<'_>) -> Result<Vec<String>, DeployError> {
+        tokio::select! {
+            removed = Box::pin(self.remove_cluster(progress)) => removed,
+            never = self.send_heartbeats() => match never {},
+        }
+    }
+
+    /// Stands in for the coordinators, which end minutes before the alarm about their silence is
+    /// deleted. If `down` is interrupted, that alarm still fires, as it should.
+    async fn send_heartbeats(&self) -> Infallible {
+        loop {
+            // The topic disappears on the way, and a missed heartbeat costs only a false alarm.
+            if let Ok([topic]) = self.stack.outputs(["Heartbeats"]).await {
+                let _ = self.topics.publish(&topic, "heartbeat", "The cluster is removed.").await;
+            }
+            tokio::time::sleep(HEARTBEAT_INTERVAL).await;
+        }
+    }
+
+    async fn remove_cluster(&self, progress: Progress<'_>) -> Result<Vec<String>, DeployError> {
         let cluster = &self.names.cluster;
         let mut failed_deletions = Vec::new();
         if self.stack.describe().await?.is_some() {

@@ -41,7 +41,7 @@ const RESOURCE_ACTIONS: [(&str, &str); 33] = [
 const OTHER_ACTIONS: &str = "autoscaling:SuspendProcesses cloudformation:CreateStack \
     cloudformation:UpdateStack ebs:CompleteSnapshot ebs:PutSnapshotBlock ebs:StartSnapshot \
     ec2:RegisterImage iam:CreateServiceLinkedRole iam:PassRole s3:PutObject sqs:SendMessage \
-    secretsmanager:CreateSecret";
+    secretsmanager:CreateSecret sns:Publish";
 
 /// Lists the IAM actions of a deployment. With an existing role, the stack creates no roles.
 pub fn list_required_actions(has_existing_role: bool) -> Vec<String> {

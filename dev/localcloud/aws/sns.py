@@ -6,6 +6,8 @@ import uuid
 
 # This is relative to the state directory.
 MAILBOX = pathlib.Path("logs/alarms.log")
+# CloudWatch is not emulated, so tests read the messages that it would count.
+HEARTBEATS = pathlib.Path("logs/heartbeats.log")
 
 
 def publish(environ, start_response):
@@ -14,6 +16,9 @@ def publish(environ, start_response):
     if "AlarmTopic" in fields["TopicArn"]:
         with MAILBOX.open("a", encoding="utf-8") as mailbox:
             mailbox.write(f"Subject: {fields['Subject']}\n\n{fields['Message']}\n\n")
+    else:
+        with HEARTBEATS.open("a", encoding="utf-8") as heartbeats:
+            heartbeats.write(f"{fields['Message']}\n")
 
     result = f"<PublishResult><MessageId>{uuid.uuid4()}</MessageId></PublishResult>"
     content = f"<PublishResponse>{result}</PublishResponse>".encode()

@@ -144,6 +144,11 @@ fn reset_keys(operator: &Operator) {
     let new = load_trust(operator);
     assert_ne!(new.authority.hash(), old.authority.hash());
     assert_ne!(new.redis_password(), old.redis_password());
+    assert!(operator.run("up --yes")["password"].is_null(), "the first password no longer works");
+
+    let heartbeats = operator.region.state().join("logs/heartbeats.log");
+    let heartbeats = std::fs::read_to_string(heartbeats).unwrap();
+    assert!(heartbeats.contains("The cluster is removed."), "`down` would raise cluster_silent");
 }
 
 #[test]
