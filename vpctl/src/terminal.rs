@@ -256,7 +256,8 @@ fn colourize(is_enabled: bool, style: Style, text: &str) -> String {
 /// Adds a progress bar for a transfer of `total` bytes.
 pub fn add_bytes_bar(bars: &MultiProgress, name: &str, total: u64) -> ProgressBar {
     let bar = bars.add(ProgressBar::new(total));
-    set_template(&bar, "{prefix:<28!} {msg:<11} {wide_bar} {bytes:>10}/{total_bytes:<10} {eta:>4}");
+    let amounts = "{decimal_bytes:>10}/{decimal_total_bytes:<10}";
+    set_template(&bar, &["{prefix:<28!} {msg:<11} {wide_bar}", amounts, "{eta:>4}"].join(" "));
     bar.set_prefix(name.to_owned());
     bar
 }

@@ -1,7 +1,7 @@
 //! Prints a command's output as JSON for scripts or as text for people.
 
 pub mod groups;
-mod layout;
+pub mod layout;
 pub mod model;
 pub mod overview;
 pub mod status;

@@ -5,7 +5,7 @@ use vp_proto::v1::PodStatus;
 
 use super::model::{Coordinator, Node, Service, Slot, Status};
 use super::table::{Cell, Table};
-use super::units::{format_duration, format_size};
+use super::units::{format_capacity, format_duration};
 use super::{groups, render_lines};
 use crate::terminal::{Screen, Style};
 
@@ -168,13 +168,13 @@ pub(super) fn render_nodes(nodes: &[Node], screen: &Screen) -> String {
         })
         .optional("MEMORY", format_memory)
         .column("TYPE", |node| &node.instance_type)
-        .optional("DISK FREE", |node| node.disk_free_bytes.map(format_size))
+        .optional("DISK FREE", |node| node.disk_free_bytes.map(format_capacity))
         .column("HEARD", |node| {
             node.silent_ms.map_or("never".into(), |ms| format_duration(ms) + " ago")
         })
         .column("SESSION", |node| node.session)
         .column("AGENT", |node| &node.agent_version)
-        .optional("AGENT RSS", |node| node.agent_rss_bytes.map(format_size));
+        .optional("AGENT RSS", |node| node.agent_rss_bytes.map(format_capacity));
     let heading =
         if nodes.iter().all(|node| node.pods.is_empty()) { "SLOTS" } else { "SLOTS AND PODS" };
     table.column(heading, |node| [&node.slots[..], &node.pods].concat().join(" ")).render(screen)
@@ -182,7 +182,7 @@ pub(super) fn render_nodes(nodes: &[Node], screen: &Screen) -> String {
 
 fn format_memory(node: &Node) -> Option<String> {
     let total = node.memory_total_bytes.filter(|total| *total > 0)?;
-    Some(format!("{} of {}", format_size(node.memory_used_bytes?), format_size(total)))
+    Some(format!("{} of {}", format_capacity(node.memory_used_bytes?), format_capacity(total)))
 }
 
 /// Returns the time since the last heartbeat, if it is unusually long.

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use indicatif::{BinaryBytes, DecimalBytes};
 use unicode_width::UnicodeWidthStr;
 
 pub fn to_millis(duration: Duration) -> u64 {
@@ -29,20 +30,14 @@ pub fn format_cpu_time(cpu_s: f64) -> String {
     if cpu_s < 3600.0 { format_seconds(cpu_s) } else { format!("{:.1} h", cpu_s / 3600.0) }
 }
 
-/// Formats a size as `812 B`, `4.0 KiB` or `1.5 GiB`.
+/// Formats the size of a file as `812 B` or `1.50 GB`, with the same units as the web app.
 pub fn format_size(bytes: u64) -> String {
-    const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
-    if bytes < 1_024 {
-        return format!("{bytes} B");
-    }
+    DecimalBytes(bytes).to_string()
+}
 
-    let mut tenths = u128::from(bytes) * 10 / 1_024;
-    let mut unit = 0;
-    while tenths >= 10_240 && unit + 1 < UNITS.len() {
-        tenths /= 1_024;
-        unit += 1;
-    }
-    format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])
+/// Formats memory or disk space as `1.50 GiB`, with the same units as EC2.
+pub fn format_capacity(bytes: u64) -> String {
+    BinaryBytes(bytes).to_string()
 }
 
 pub fn file_name(path: &Path) -> String {
@@ -70,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_and_sizes_are_formatted_at_their_limits() {
+    fn durations_are_formatted_at_their_limits() {
         let durations = [
             (0, "0 ms"),
             (999, "999 ms"),
@@ -81,18 +76,6 @@ mod tests {
         for (ms, text) in durations {
             assert_eq!(format_duration(ms), text);
         }
-
-        let sizes = [
-            (0, "0 B"),
-            (1_023, "1023 B"),
-            (1_024, "1.0 KiB"),
-            (1_048_575, "1023.9 KiB"),
-            (1 << 30, "1.0 GiB"),
-        ];
-        for (bytes, text) in sizes {
-            assert_eq!(format_size(bytes), text);
-        }
-        assert_eq!(format_size(u64::MAX), "16777215.9 TiB");
     }
 
     #[test]

@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn the_price_follows_from_the_cpu_time_and_the_workers() {
         let expected = "\
-files     1000, 1000.0 MiB
+files     1000, 1.05 GB
 sample    2, which took 1 min 12 s of CPU time
 CPU time  about 1000.0 h
 price     about $42.50 on c6i.xlarge, on demand

@@ -4,6 +4,7 @@ use vp_common::clock::moment;
 use vp_store::batches::{BatchState, ItemFailure, Status, VideoWarning};
 
 use crate::terminal::{Screen, Style};
+use crate::view::layout::{COLUMNS, wrap};
 use crate::view::table::{Cell, Table, render_fields};
 use crate::view::units::{format_cpu_time, format_duration, format_size};
 
@@ -108,8 +109,8 @@ pub fn render_details(status: &Status, screen: &Screen) -> String {
 fn render_failures(status: &Status) -> String {
     let mut text = String::new();
     for ItemFailure { name, job, reason } in &status.failures {
-        let [name, reason] = [name, reason].map(|text| text.replace(char::is_control, " "));
-        text += &format!("  {name} (job {job})\n    {reason}\n");
+        text += &format!("  {} (job {job})\n", name.replace(char::is_control, " "));
+        text += &render_reason(reason);
     }
 
     let Status { batch, failed, .. } = status;
@@ -126,7 +127,7 @@ fn render_warnings(status: &Status) -> String {
         let VideoWarning { name, job, .. } = &warnings[0];
         text += &format!("  {} (job {job})\n", name.replace(char::is_control, " "));
         for VideoWarning { warning, .. } in warnings {
-            text += &format!("    {}\n", warning.message.replace(char::is_control, " "));
+            text += &render_reason(&warning.message);
         }
         listed_count += 1;
     }
@@ -135,4 +136,26 @@ fn render_warnings(status: &Status) -> String {
         text += &format!("  and {} more\n", status.warned - listed_count);
     }
     text
+}
+
+/// Indents a text below the name of its video.
+fn render_reason(reason: &str) -> String {
+    const INDENT: &str = "    ";
+
+    let printable = reason.replace(char::is_control, " ");
+    let lines = wrap(&printable, COLUMNS - INDENT.len(), usize::MAX);
+    lines.iter().map(|line| [INDENT, line, "\n"].concat()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_reason_is_wrapped_and_loses_no_word() {
+        let reason = "The file is damaged. ".repeat(12);
+        let text = render_reason(&reason);
+        assert!(text.lines().all(|line| line.starts_with("    ") && line.len() <= COLUMNS));
+        assert!(text.split_whitespace().eq(reason.split_whitespace()), "{text}");
+    }
 }

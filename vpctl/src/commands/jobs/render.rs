@@ -158,8 +158,8 @@ mod tests {
             render_list(&[job(JobState::Processing), failed], &Screen::plain(), 1_795_464_909_123);
         let expected = "\
 JOB                   STATE       CHUNKS   AGE    OWNER  FILE      SIZE     RECIPE   REASON
-0123456789abcdef0123  processing  3 of 12  5.0 s  ada    clip.mp4  4.0 MiB  default
-0123456789abcdef0123  failed               5.0 s  ada    clip.mp4  4.0 MiB  default  \
+0123456789abcdef0123  processing  3 of 12  5.0 s  ada    clip.mp4  4.19 MB  default
+0123456789abcdef0123  failed               5.0 s  ada    clip.mp4  4.19 MB  default  \
 it is not a video
 ";
         assert_eq!(text, expected);
@@ -197,7 +197,7 @@ it is not a video
         for recipe in ["live", vp_jobs::live::RECIPE] {
             let job = Job { recipe: Some(recipe.to_owned()), ..job(JobState::Failed) };
             let text = render_details(&job, &Screen::plain());
-            assert!(text.contains("s3://dev-uploads/") && text.contains("4.0 MiB"), "{text}");
+            assert!(text.contains("s3://dev-uploads/") && text.contains("4.19 MB"), "{text}");
         }
     }
 
