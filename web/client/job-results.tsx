@@ -34,7 +34,7 @@ export function Outcome({ job }: { job: Job }) {
         <p>
           <b>Done.</b>{" "}
           {[
-            job.duration_s && describeContents(result, job.duration_s),
+            job.duration_s && describeContents(job, job.duration_s),
             processingS && !job.is_broadcast && `processed in ${formatDuration(processingS)}`,
             cpuTime && `using ${cpuTime}`,
           ]
@@ -172,7 +172,10 @@ async function copyDetails(job: Job): Promise<void> {
 }
 
 /** Returns a text such as `42 min of 360p video`, depending on the recipe's outputs. */
-function describeContents(result: Result, seconds: number): string {
+function describeContents(job: Job, seconds: number): string {
+  if (job.is_audio_only) return `${formatDuration(seconds)} of audio`;
+
+  const result = toResult(job);
   const media = findPlayableOutput(result);
   const height = /^\d+p\b/.exec(media?.name ?? "")?.[0];
   const descriptions = {

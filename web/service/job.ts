@@ -67,6 +67,7 @@ export function buildJob(records: Records): Job {
     progress: running?.progress ?? null,
     playable_s: running?.playable_s || null,
     live: getLiveStatus(records),
+    is_audio_only: Boolean(result?.audio && !result.video),
     is_broadcast: !isUpload(submitted),
     // The worker is left out, because only administrators may see instances.
     failed_attempts: (result?.failed_attempts ?? []).map(({ task, attempt, reason }) => ({

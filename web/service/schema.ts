@@ -101,6 +101,7 @@ export const Job = z.object({
     })
     .nullable()
     .describe("set for the broadcast of a live stream until it is over"),
+  is_audio_only: z.boolean().describe("its result has audio but no video"),
   is_broadcast: z.boolean().describe("it comes from a live stream, and has no original"),
   failed_attempts: z
     .array(

@@ -135,6 +135,15 @@ test("audio plays, and thumbnails show their frames", async () => {
   assert.deepEqual(await findAccessibilityViolations(page), []);
 });
 
+test("an audio file is not called a video, although its recipe makes an MP4", async () => {
+  const clip = await submitVideo(harness, "podcast.mp3", Date.now(), "anna");
+  await clip.plan();
+  await clip.finish(null, { video: null, audio: { duration_s: 2 } });
+
+  const card = findCard(await openApp(), "podcast.mp3");
+  await card.getByText(/Done\. .* of audio/).waitFor();
+});
+
 test("a computer whose clock is years wrong uploads and shows the right day", async () => {
   const clip = await submitVideo(harness, "clock.mp4", Date.now() - 120_000, "anna");
   await clip.finish();

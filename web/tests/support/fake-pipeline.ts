@@ -100,8 +100,10 @@ export async function submitVideo(
       const outputs = (await publish()).filter(({ name }) => name !== CAPTIONS);
       await report({ outputs, video: videoSummary, progress: 0.5 });
     },
-    finish: async (warning: string | null = null) =>
-      close({ state: "done", reason: warning, outputs: await publish(), video: videoSummary }),
+    finish: async (warning: string | null = null, fields: Partial<JobResult> = {}) => {
+      const outputs = await publish();
+      await close({ state: "done", reason: warning, outputs, video: videoSummary, ...fields });
+    },
     fail: (reason: string) => {
       const failed_attempts = [
         { task: "unchunked", attempt: 2, worker: "i-7", reason: "no space on 10.0.1.7" },
