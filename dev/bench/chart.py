@@ -1,4 +1,4 @@
-"""Draws the results of `dev/bench/run --only scaling` and `--only speed-up` as SVG."""
+"""Draws the samples of the benchmark `scaling` as SVG."""
 
 import math
 from typing import NamedTuple
@@ -61,7 +61,7 @@ def panel(top: int, end_s: float, lines: list[tuple[str, str, str, list]]) -> li
     return parts
 
 
-def chart(samples: list[Sample]) -> str:
+def draw_chart(samples: list[Sample]) -> str:
     end_s = samples[-1].at_s
     work = [(one.at_s, one.work_s) for one in samples if one.work_s is not None]
     wanted = [(one.at_s, one.wanted) for one in samples]
@@ -76,42 +76,4 @@ def chart(samples: list[Sample]) -> str:
     for mark in (mark for mark in ticks(end_s) if mark <= end_s):
         parts.append(text(LEFT + (RIGHT - LEFT) * mark / end_s, 350, mark, "middle"))
     parts.append(text((LEFT + RIGHT) / 2, 370, "seconds since the first upload", "middle"))
-    return "\n".join([*parts, "</svg>\n"])
-
-
-def speed_up_chart(
-    points: list[tuple[int, float, str]], targets: dict[int, float], is_calibrated: bool
-) -> str:
-    """`points`: the cores, speed-up and label of each. Both axes are logarithmic."""
-    top, bottom = 60, 330
-    steps = math.ceil(math.log2(max(*targets, *(cores for cores, *_ in points)) / 2))
-
-    def place(cores: float, factor: float) -> tuple[float, float]:
-        x = LEFT + (RIGHT - 60 - LEFT) * math.log2(cores / 2) / steps
-        return round(x, 1), round(bottom - (bottom - top) * math.log2(factor) / steps, 1)
-
-    title = "Simulated encoders: an hour of 1080p, against one ffmpeg on 2 cores"
-    title += "" if is_calibrated else " (not calibrated)"
-    parts = [*begin(title), text(LEFT, 20, title)]
-    for factor in (2**step for step in range(steps + 1)):
-        x, y = place(2 * factor, factor)
-        parts.append(f'<line x1="{LEFT}" x2="{RIGHT}" y1="{y}" y2="{y}"/>')
-        parts += [text(LEFT - 8, y + 4, f"{factor}×", "end"), text(x, 350, 2 * factor, "middle")]
-    lines = [
-        ("simulated", READY, "none", [(cores, factor) for cores, factor, _ in points]),
-        ("target (dashed)", WANTED, "6 4", list(targets.items())),
-        ("ideal (dotted)", WORK, "2 4", [(2, 1), (2 * 2**steps, 2**steps)]),
-    ]
-    for number, (name, colour, dashes, own) in enumerate(lines):
-        path = "L".join("{} {}".format(*place(*point)) for point in own)
-        parts.append(f'<path d="M{path}" stroke="{colour}" stroke-dasharray="{dashes}"/>')
-        parts.append(text(LEFT + 190 * number, 42, name, colour=colour))
-    for cores, factor in targets.items():
-        x, y = place(cores, factor)
-        parts.append(text(x - 10, y - 14, f"{factor}×", "end", WANTED))
-    for cores, factor, label in points:
-        x, y = place(cores, factor)
-        parts.append(f'<circle cx="{x}" cy="{y}" r="4" fill="{READY}"/>')
-        parts.append(text(x + 8, y + 16, label, colour=READY))
-    parts.append(text((LEFT + RIGHT) / 2, 370, "cores of the workers", "middle"))
     return "\n".join([*parts, "</svg>\n"])

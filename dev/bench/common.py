@@ -1,7 +1,6 @@
 """Paths, tables, waiting, and the cache in build/bench/."""
 
 import hashlib
-import json
 import math
 import os
 import shutil
@@ -10,17 +9,22 @@ import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import NamedTuple, TypeVar
 
 T = TypeVar("T")
 
 HERE = Path(__file__).resolve().parents[2]
 COMPONENTS = Path(os.environ.get("VP_COMPONENTS") or HERE / "build/components")
-TARGET = HERE / os.environ.get("CARGO_TARGET_DIR", "target")
 SAMPLES = COMPONENTS / "samples"
 CACHE = HERE / "build/bench"
 HOUR_S = 3600
 BEGUN = time.monotonic()
+
+
+class Times(NamedTuple):
+    wall_s: float
+    # This is the whole computer's, so it includes that of an idle region.
+    cpu_s: float
 
 
 def table(*columns: str) -> None:
@@ -34,10 +38,6 @@ def row(*cells: object) -> None:
 def note(text: str) -> None:
     """Progress goes to stderr, so that stdout has only the tables."""
     print(f"[{time.monotonic() - BEGUN:4.0f} s] {text}", file=sys.stderr, flush=True)
-
-
-def spread(times_ms: list[float]) -> str:
-    return f"{statistics.median(times_ms) / 1000:.1f} s ({max(times_ms) / 1000:.1f} s)"
 
 
 def minutes(duration_s: float) -> str:
@@ -72,11 +72,11 @@ def busy_s() -> float:
     return (sum(map(int, fields)) - int(fields[3]) - int(fields[4])) / os.sysconf("SC_CLK_TCK")
 
 
-def timed(work: Callable[..., object], *arguments: object) -> tuple[float, float]:
-    """Wall and CPU seconds. The CPU seconds always include those of the idle region."""
-    begun, busy = time.monotonic(), busy_s()
+def timed(work: Callable[..., object], *arguments: object) -> Times:
+    begun = time.monotonic()
+    busy_before_s = busy_s()
     work(*arguments)
-    return time.monotonic() - begun, busy_s() - busy
+    return Times(time.monotonic() - begun, busy_s() - busy_before_s)
 
 
 def digest(*parts: object) -> str:
@@ -103,8 +103,3 @@ def cached(name: str, key: str, make: Callable[[Path], object]) -> Path:
         make(fresh)
         fresh.rename(directory)
     return directory
-
-
-def cached_value(name: str, key: str, make: Callable[[], Any]) -> Any:
-    directory = cached(name, key, lambda new: (new / "value.json").write_text(json.dumps(make())))
-    return json.loads((directory / "value.json").read_text())

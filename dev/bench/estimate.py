@@ -7,8 +7,9 @@ import sys
 from pathlib import Path
 
 import inputs
-from common import SAMPLES, cached, digest, note, row, table
-from region import Region
+from common import SAMPLES, cached, digest
+from region import SMALL, Region, start
+from results import Figure
 
 # Each video repeats a sample for so many seconds, and is encoded with these options.
 VIDEOS = {
@@ -40,24 +41,15 @@ def store_library(region: Region, library: Path) -> None:
         os.setxattr(path, "user.etag", f'"{etag}"'.encode())
 
 
-def measure(region: Region, library: Path | None) -> None:
-    """`library` is a directory of videos. By default, they are made from the samples."""
-    key = digest(inputs.key(), Path(__file__))
-    store_library(region, library or cached("library", key, make_library))
-
-    start = ("batch", "start", "s3://archive/mixed/", "--to", "s3://site/mixed/")
-    estimate = region.json(*start, "--dry-run")
-    note(f"the estimate is {estimate['cpu_s']:.0f} CPU s")
-    batch = region.json(*start, "--yes", "--wait")
+def measure() -> list[Figure]:
+    library = cached("library", digest(inputs.key(), Path(__file__)), make_library)
+    start_batch = ("batch", "start", "s3://archive/mixed/", "--to", "s3://site/mixed/")
+    with start(*SMALL) as region:
+        store_library(region, library)
+        estimate = region.json(*start_batch, "--dry-run")
+        batch = region.json(*start_batch, "--yes", "--wait")
     if batch["state"] != "done" or not batch["done"]:
         sys.exit(f"bench: the batch has not transcoded the library: {batch}")
 
-    times_s = (estimate["sample_cpu_s"], estimate["cpu_s"], batch["cpu_s"])
-    error = estimate["cpu_s"] / batch["cpu_s"] - 1
-    table("files sampled", "CPU time of the sample", "estimate", "real", "error", "target")
-    row(
-        f"{estimate['sampled']} of {estimate['total']}",
-        *(f"{time_s:.0f} s" for time_s in times_s),
-        f"{error:+.0%}",
-        "within 25%",
-    )
+    title = f"A batch of {estimate['total']} mixed files: estimated CPU time"
+    return [Figure(title, "s", estimate["cpu_s"], "its real CPU time", batch["cpu_s"])]

@@ -1,25 +1,20 @@
 """Measures what a function adds to a transcode, and compares functions with plain scripts."""
 
 import json
-import operator
-import re
 import shutil
 import statistics
 import subprocess
+import sys
 import tempfile
 import time
 from pathlib import Path
 from typing import NamedTuple
 
 import inputs
-from common import HERE, SAMPLES, busy_s, cached, digest, row, table
-from features import read_log
+from common import HERE, SAMPLES, busy_s, cached, digest
+from results import Figure
 
-MAX_CPU_RATIO = 1.5
-# Our rule of thumb for an invisible loss is one step of x264's CRF, which costs about this much.
-MAX_PSNR_LOSS_DB = 0.6
-MAX_RESNET_TIME_RATIO = 0.7
-MAX_RESNET_CPU_RATIO = 1.3
+RESNET_TURNS = 3
 FRAME_RATE = 25
 PYTHON = HERE / "build/python-bench/bin/python"
 RESNET = HERE / "dev/bench/resnet"
@@ -63,21 +58,6 @@ def fetch_packages(scratch: Path, function: Path) -> None:
     transcode(scratch, SAMPLES / "bikes.mp4", "--function", function, "--end", "1")
 
 
-def report_transcodes(title: str, runs: list[Run], source: Path) -> float:
-    """Prints a row, and returns the video's PSNR against the source in dB."""
-    video = runs[0].find_output("video.mp4")
-    log = read_log("-i", video, "-i", source, "-an", "-lavfi", "[0][1]ssim;[0][1]psnr")
-    ssim = float(re.findall(r"All:(\S+)", log)[0])
-    psnr_db = float(re.findall(r"average:(\S+)", log)[0])
-    size = f"{video.stat().st_size / 1e6:.2f} MB"
-    row(title, f"{find_median_cpu_s(runs):.1f} s", f"{ssim:.4f}", f"{psnr_db:.2f} dB", size)
-    return psnr_db
-
-
-def find_median_cpu_s(runs: list[Run]) -> float:
-    return statistics.median(run.cpu_s for run in runs)
-
-
 def find_median_wall_s(runs: list[Run]) -> float:
     return statistics.median(run.wall_s for run in runs)
 
@@ -89,26 +69,18 @@ def make_minute(directory: Path) -> None:
     inputs.ffmpeg(*source, video, "-ac 2 -t 60", directory / "minute.mp4")
 
 
-def measure_identity(scratch: Path, turns: int) -> bool:
+def compare_identity(scratch: Path) -> Figure:
     function = scratch / "identity"
     function.mkdir()
     (function / "function.py").write_text(IDENTITY)
     fetch_packages(scratch, function)
 
     clip = cached("minute", digest(Path(__file__), inputs.key()), make_minute) / "minute.mp4"
-    plain_runs = []
-    identity_runs = []
-    for _ in range(turns):
-        plain_runs.append(transcode(scratch, clip, "--recipe", "web"))
-        identity_runs.append(transcode(scratch, clip, "--recipe", "web", "--function", function))
+    plain = transcode(scratch, clip, "--recipe", "web")
+    identity = transcode(scratch, clip, "--recipe", "web", "--function", function)
 
-    table("1 min of 720p", "CPU time", "SSIM", "PSNR", "size")
-    plain_db = report_transcodes("no function", plain_runs, clip)
-    identity_db = report_transcodes("unchanged frames", identity_runs, clip)
-    ratio = find_median_cpu_s(identity_runs) / find_median_cpu_s(plain_runs)
-    row("difference", f"{ratio:.2f}×", "", f"{identity_db - plain_db:+.2f} dB", "")
-    row("limit", f"{MAX_CPU_RATIO}×", "", f"-{MAX_PSNR_LOSS_DB} dB", "")
-    return ratio <= MAX_CPU_RATIO and plain_db - identity_db <= MAX_PSNR_LOSS_DB
+    title = "A `transform` that changes nothing, on 1 min: CPU time"
+    return Figure(title, "s", identity.cpu_s, "vp without it", plain.cpu_s)
 
 
 def make_scenes(directory: Path) -> None:
@@ -127,9 +99,8 @@ def count_unmatched(cuts: list[int], other_cuts: list[int]) -> int:
     return sum(all(abs(cut - other) > 1 for other in other_cuts) for cut in cuts)
 
 
-def compare_cuts(scratch: Path) -> bool:
+def compare_cuts(scratch: Path) -> Figure:
     clip = cached("scenes", digest(Path(__file__), inputs.key()), make_scenes) / "scenes.mp4"
-    subprocess.check_output(["make", "build/python-bench"], cwd=HERE)
     reference = run(PYTHON, "-c", DETECT_CUTS, clip)
     reference_cuts = json.loads(reference.printed)
 
@@ -141,13 +112,11 @@ def compare_cuts(scratch: Path) -> bool:
 
     extra = count_unmatched(example_cuts, reference_cuts)
     missed = count_unmatched(reference_cuts, example_cuts)
-    table("5 min of 720p", "cuts", "that the other lacks", "time", "CPU time")
-    for title, cuts, unmatched, times in [
-        ("examples/cuts", example_cuts, extra, example),
-        ("PySceneDetect", reference_cuts, missed, reference),
-    ]:
-        row(title, len(cuts), unmatched, f"{times.wall_s:.1f} s", f"{times.cpu_s:.1f} s")
-    return extra == missed == 0 and len(example_cuts) == len(reference_cuts) > 0
+    if extra or missed or len(example_cuts) != len(reference_cuts) or not example_cuts:
+        sys.exit(f"bench: examples/cuts finds {example_cuts}, but PySceneDetect {reference_cuts}")
+
+    title = "`examples/cuts` on 5 min: time"
+    return Figure(title, "s", example.wall_s, "PySceneDetect", reference.wall_s)
 
 
 def make_resnet(directory: Path) -> None:
@@ -161,18 +130,7 @@ def make_resnet(directory: Path) -> None:
     inputs.ffmpeg("-stream_loop -1 -i", SAMPLES / "bikes.mp4", video, directory / "bikes.mp4")
 
 
-def report_classes(title: str, runs: list[Run], rows: str) -> list[int]:
-    """Prints a row of the table, and returns the class of each frame."""
-    classes = [json.loads(line)["class"] for line in rows.splitlines()]
-    row(
-        title, len(classes), f"{find_median_wall_s(runs):.1f} s", f"{find_median_cpu_s(runs):.1f} s"
-    )
-    return classes
-
-
-def compare_resnet(turns: int) -> bool:
-    """Returns whether both targets are met, with a row for each fifth of a second."""
-    subprocess.check_output(["make", "build/python-bench"], cwd=HERE)
+def compare_resnet(scratch: Path) -> Figure:
     key = digest(Path(__file__), RESNET, RESNET_REQUIREMENTS, inputs.key())
     directory = cached("resnet", key, make_resnet)
     function = directory / "resnet"
@@ -180,28 +138,25 @@ def compare_resnet(turns: int) -> bool:
 
     vp_runs = []
     loop_runs = []
-    with tempfile.TemporaryDirectory() as scratch:
-        fetch_packages(Path(scratch), function)
-        for _ in range(turns):
-            vp_runs.append(transcode(Path(scratch), clip, "--function", function))
-            loop_runs.append(run(PYTHON, "-B", function / "loop.py", clip))
-        vp_rows = vp_runs[0].find_output("resnet.jsonl").read_text()
+    fetch_packages(scratch, function)
+    for _ in range(RESNET_TURNS):
+        vp_runs.append(transcode(scratch, clip, "--function", function))
+        loop_runs.append(run(PYTHON, "-B", function / "loop.py", clip))
 
-    table("ResNet-18 on 2 min of video", "rows", "time", "CPU time")
-    vp_classes = report_classes("vp", vp_runs, vp_rows)
-    loop_classes = report_classes("PyAV on one thread", loop_runs, loop_runs[0].printed)
-    time_ratio = find_median_wall_s(vp_runs) / find_median_wall_s(loop_runs)
-    cpu_ratio = find_median_cpu_s(vp_runs) / find_median_cpu_s(loop_runs)
-    # The two scale their frames slightly differently, which can tip a close decision.
-    agreeing = sum(map(operator.eq, vp_classes, loop_classes))
-    row("comparison", f"{agreeing} agree", f"{time_ratio:.2f}×", f"{cpu_ratio:.2f}×")
-    row("limit", "", f"{MAX_RESNET_TIME_RATIO}×", f"{MAX_RESNET_CPU_RATIO}×")
+    vp_rows = vp_runs[0].find_output("resnet.jsonl").read_text().splitlines()
+    loop_rows = loop_runs[0].printed.splitlines()
+    if not len(vp_rows) == len(loop_rows) == RESNET_ROWS:
+        sys.exit(f"bench: ResNet has {len(vp_rows)} rows in vp, and {len(loop_rows)} in the loop")
 
-    is_complete = len(vp_classes) == len(loop_classes) == RESNET_ROWS
-    return is_complete and time_ratio <= MAX_RESNET_TIME_RATIO and cpu_ratio <= MAX_RESNET_CPU_RATIO
+    title = "ResNet-18 on 2 min, at 5 frames a second: time"
+    baseline_title = "a PyAV loop on one thread"
+    return Figure(
+        title, "s", find_median_wall_s(vp_runs), baseline_title, find_median_wall_s(loop_runs)
+    )
 
 
-def measure(turns: int) -> bool:
-    """Returns whether both targets are met."""
-    with tempfile.TemporaryDirectory() as scratch:
-        return all([measure_identity(Path(scratch), turns), compare_cuts(Path(scratch))])
+def measure() -> list[Figure]:
+    subprocess.check_output(["make", "build/python-bench"], cwd=HERE)
+    with tempfile.TemporaryDirectory() as directory:
+        scratch = Path(directory)
+        return [compare_resnet(scratch), compare_cuts(scratch), compare_identity(scratch)]

@@ -1,20 +1,14 @@
 """Long videos, made by repeating the sample of 10 s. Each has a keyframe every two seconds."""
 
 import functools
-import struct
 import subprocess
 from pathlib import Path
 
-from common import cached, digest
+from common import HOUR_S, cached, digest
 from region import CLIP
 
 FFMPEG = ["ffmpeg", "-nostdin", "-v", "error", "-y"]
-# Above `kafka_bytes` in pipeline/transcode/src/planning.rs.
-LARGE_BYTES = 257_000_000
 X264 = "-an -c:v libx264 -preset veryfast -g 50 -sc_threshold 0"
-# An hour has 1 GB.
-REAL = f"-vf scale=-2:1080 {X264} -b:v 2100k", "-c:a copy"
-TWIN = f"-vf scale=-2:36 {X264} -crf 30", "-af volume=0 -c:a aac"
 
 
 def ffmpeg(*words: str | Path) -> None:
@@ -29,44 +23,32 @@ def key() -> str:
     return digest(CLIP, Path(__file__), subprocess.check_output(["ffmpeg", "-version"]))
 
 
-def five_minutes(lines: int) -> Path:
-    """With a high bit rate."""
-
-    def make(directory: Path) -> None:
-        options = f"-vf scale=-2:{lines} -c:v libx264 -preset ultrafast -crf 18 -g 50 -c:a copy"
-        ffmpeg("-i", CLIP, options, directory / "one.mp4")
-        ffmpeg(
-            "-stream_loop -1 -i", directory / "one.mp4", "-c copy -t 300", directory / "source.mp4"
-        )
-
-    return cached(f"source-{lines}p", key(), make) / "source.mp4"
+def make_five_minutes(directory: Path) -> None:
+    """720p with a high bitrate."""
+    once = directory / "once.mp4"
+    ffmpeg("-i", CLIP, "-c:v libx264 -preset ultrafast -crf 18 -g 50 -c:a copy", once)
+    ffmpeg("-stream_loop -1 -i", once, "-c copy -t 300", directory / "source.mp4")
 
 
-def large(duration_s: int, is_twin: bool = False) -> Path:
-    """1080p that takes the path of large uploads: a short one is padded, and no task reads that.
+def make_hour(directory: Path) -> None:
+    """1 GB of 1080p, which is too large for Kafka."""
+    video = directory / "once.mp4"
+    audio = directory / "audio.aac"
+    ffmpeg("-i", CLIP, f"-vf scale=-2:1080 {X264} -b:v 2100k", video, "-vn -c:a copy", audio)
 
-    A twin has the same frames and keyframes, so its plan has the same tasks. But its frames are
-    tiny, and it is silent.
-    """
-    name, (video, audio) = ("twin", TWIN) if is_twin else ("real", REAL)
+    # The audio is looped separately, because it is longer and would leave gaps in the video.
+    repeats = HOUR_S // 10
+    audio.write_bytes(audio.read_bytes() * (repeats + 1))
+    sources = (f"-stream_loop {repeats - 1} -i", video, "-i", audio)
+    ffmpeg(*sources, f"-c copy -t {HOUR_S}", directory / "source.mp4")
 
-    def encode(directory: Path) -> None:
-        ffmpeg("-i", CLIP, video, directory / "one.mp4", "-vn", audio, directory / "one.aac")
 
-    def repeat(directory: Path) -> None:
-        sample, source = cached(f"{name}-sample", key(), encode), directory / "source.mp4"
-        # The audio is looped separately, because it is longer and would leave gaps in the video.
-        track = directory / "audio.aac"
-        track.write_bytes((sample / "one.aac").read_bytes() * (duration_s // 10 + 1))
-        count = f"-stream_loop {(duration_s - 1) // 10} -i"
-        ffmpeg(count, sample / "one.mp4", "-i", track, f"-c copy -t {duration_s}", source)
-        track.unlink()
-        if (missing := LARGE_BYTES - source.stat().st_size) > 8:
-            with source.open("ab") as file:
-                file.write(struct.pack(">I4s", missing, b"free"))
-                file.truncate(LARGE_BYTES)
+def find_five_minutes() -> Path:
+    return cached("five-minutes", key(), make_five_minutes) / "source.mp4"
 
-    return cached(f"{name}-{duration_s}s", key(), repeat) / "source.mp4"
+
+def find_hour() -> Path:
+    return cached("hour", key(), make_hour) / "source.mp4"
 
 
 @functools.cache

@@ -1,4 +1,4 @@
-"""Runs the tests that measure times, with their limits in force (tests/system/src/speed.rs)."""
+"""Checks the limits on speed, and that a saturated host loses no node."""
 
 import collections
 import os
@@ -6,9 +6,10 @@ import re
 import shlex
 import subprocess
 import sys
+import time
 
 from common import HERE, note, row, table
-from region import can_boot_machines
+from region import can_boot_machines, start
 
 # These are the filters for each test binary. Without one, all its tests run.
 TESTS = {
@@ -17,6 +18,12 @@ TESTS = {
     "machines": ["the_pods_of_a_terminated_instance"],
 }
 MEASUREMENT = re.compile(r"speed: (.+): (\d+) ms of (\d+) ms")
+
+ENCODER = "ffmpeg -nostdin -v error -f lavfi -i testsrc2=s=1280x720:r=200 -c:v libx264 -f null -"
+# Two of these only compute, and two also move memory.
+LOAD = (["yes"], ["yes"], ENCODER.split(), ENCODER.split())
+SATURATION_S = 300
+LOSSES = {"node_lost", "node_fenced", "slot_unassigned"}
 
 
 def run_tests(binary: str, filters: list[str]) -> subprocess.CompletedProcess[str]:
@@ -29,8 +36,8 @@ def run_tests(binary: str, filters: list[str]) -> subprocess.CompletedProcess[st
     return subprocess.run(command, cwd=HERE, env=environment, stdout=subprocess.PIPE, text=True)
 
 
-def measure() -> bool:
-    """Returns whether all tests have passed within their limits."""
+def check() -> bool:
+    """Returns whether all tests pass with their limits in force (tests/system/src/speed.rs)."""
     passed = True
     times_ms = collections.defaultdict(list)
     for binary, filters in TESTS.items():
@@ -51,3 +58,19 @@ def measure() -> bool:
     for (what, limit_ms), measured in times_ms.items():
         row(what, f"{max(measured) / 1000:.2f} s", f"≤ {limit_ms / 1000:g} s", len(measured))
     return passed
+
+
+def check_saturation() -> bool:
+    """Returns whether no node is lost and no slot moves while the cores are busy."""
+    with start("--instances", "processes", "--nodes", "5", "--workers", "2") as region:
+        revision = region.json("status")["revision"]
+        processes = [subprocess.Popen(command, stdout=subprocess.DEVNULL) for command in LOAD]
+        try:
+            time.sleep(SATURATION_S)
+        finally:
+            for process in processes:
+                process.kill()
+        losses = [event for event in region.events(revision) if event["kind"] in LOSSES]
+
+    print(f"Nodes lost or slots moved in {SATURATION_S} s of saturation: {losses or 'none'}")
+    return not losses

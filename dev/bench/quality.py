@@ -1,4 +1,4 @@
-"""Compares the size, quality and CPU time of vp's H.264 with plain ffmpeg and Shaka Streamer."""
+"""Compares the size, quality and CPU time of vp's video with plain ffmpeg and Shaka Streamer."""
 
 import json
 import os
@@ -11,22 +11,18 @@ from pathlib import Path
 from typing import NamedTuple
 
 import inputs
-from common import HERE, SAMPLES, cached, digest, interpolate_bytes, note, row, table
+from common import HERE, SAMPLES, cached, digest, interpolate_bytes, note
+from results import Figure
 
 TOOLS = HERE / "build/python-bench/bin"
 TRANSCODE = [HERE / "bin/vp-transcode", "run"]
 SLOWER_RECIPE = HERE / "pipeline/recipes/hls-popular.yaml"
 FRAME_RATE = 25
-# The earlier default had no trellis quantization. The other CRFs serve for interpolation.
-EARLIER_CRF = 23
-OTHER_EARLIER_CRFS = [22, 24]
-OTHER_SLOWER_CRF = 22
-MAX_BYTES_RATIO = 0.9
-MAX_CPU_RATIO = 1.05
+# With its usual CRF, this gives a second point, so that sizes can be compared at equal quality.
+OTHER_CRF = 22
 
 
 class Source(NamedTuple):
-    title: str
     path: Path
     height: int
 
@@ -41,7 +37,6 @@ class Result(NamedTuple):
     # The size of the video packets, without a container.
     size: int
     vmaf: float
-    xpsnr_db: float
     cpu_s: float
 
 
@@ -76,8 +71,9 @@ class Encoders:
         options = ["--json", "--recipe", self.write_yaml(recipe), "--output", directory]
         return Encode([*TRANSCODE, self.source.path, *options], directory / output_name)
 
-    def prepare_default(self) -> Encode:
-        return self.prepare_vp("summary: s\noutputs: [{name: a.mp4, kind: transcode}]", "a.mp4")
+    def prepare_mp4(self, video_settings: str = "{}") -> Encode:
+        output = f"{{name: a.mp4, kind: transcode, video: {video_settings}}}"
+        return self.prepare_vp(f"summary: s\noutputs: [{output}]", "a.mp4")
 
     def prepare_slower(self, crf: int | None = None) -> Encode:
         recipe = SLOWER_RECIPE.read_text()
@@ -88,7 +84,7 @@ class Encoders:
 
     def read_default_options(self) -> dict[str, str]:
         """Returns the options that vp gives x264 for this source."""
-        plan = json.loads(subprocess.check_output([*self.prepare_default().command, "--dry-run"]))
+        plan = json.loads(subprocess.check_output([*self.prepare_mp4().command, "--dry-run"]))
         command = plan["tasks"][0]["commands"][0]
         names = ["-c:v", "-threads:v", "-x264-params", "-preset", "-crf"]
         return {name: command[command.index(name) + 1] for name in names}
@@ -97,13 +93,6 @@ class Encoders:
         output = self.create_directory() / "a.mp4"
         words = [word for option in options.items() for word in option]
         return Encode([*inputs.FFMPEG, "-i", self.source.path, *words, output], output)
-
-    def prepare_earlier(self, crf: int) -> Encode:
-        options = self.read_default_options()
-        options["-x264-params"] = options["-x264-params"].replace(":trellis=1", "")
-        options["-preset"] = "veryfast"
-        options["-crf"] = str(crf)
-        return self.prepare_ffmpeg(options)
 
     def prepare_shaka(self) -> Encode:
         media = {"inputs": [{"name": str(self.source.path), "media_type": "video"}]}
@@ -143,97 +132,73 @@ def score(video: Path, source: Source, cpu_s: float) -> Result:
     if len(sizes) != len(list_packet_sizes(source.path)):
         sys.exit(f"bench: {video} has another number of frames than {source.path}")
 
-    # Debian's ffmpeg has neither of the two filters.
+    # Debian's ffmpeg lacks libvmaf.
     find_ffmpeg = "import imageio_ffmpeg; print(imageio_ffmpeg.get_ffmpeg_exe())"
     ffmpeg = subprocess.check_output([TOOLS / "python", "-c", find_ffmpeg], text=True).strip()
 
     # Frames are paired by number. With equal colour tags, ffmpeg converts neither input.
     align = f"settb=1/{FRAME_RATE},setpts=N,fps={FRAME_RATE},setparams=range=tv:colorspace=bt709"
-    graph = (
-        f"[0:v:0]{align},split[encoded0][encoded1];[1:v:0]{align},split[source0][source1];"
-        "[encoded0][source0]libvmaf;[source1][encoded1]xpsnr"
-    )
+    graph = f"[0:v:0]{align}[encoded];[1:v:0]{align}[source];[encoded][source]libvmaf"
     command = [ffmpeg, "-nostdin", "-i", video, "-i", source.path, "-lavfi", graph]
     log = subprocess.check_output([*command, "-f", "null", "-"], stderr=subprocess.STDOUT).decode()
     vmaf = float(re.findall(r"VMAF score: (\S+)", log)[0])
-    xpsnr_db = float(re.findall(r"XPSNR +y: +(\S+)", log)[0])
-    return Result(sum(sizes), vmaf, xpsnr_db, cpu_s)
+    return Result(sum(sizes), vmaf, cpu_s)
 
 
-def measure_encodes(turns: list[list[Encode]], source: Source) -> list[Result]:
-    """Each turn repeats the same encodes, which get the median of their CPU times."""
-    times_s = zip(*(run_together(encodes) for encodes in turns), strict=True)
-    medians_s = map(statistics.median, times_s)
-    encodes = zip(turns[0], medians_s, strict=True)
-    return [score(encode.output, source, cpu_s) for encode, cpu_s in encodes]
-
-
-def estimate_equal_sizes(curve: list[Result], other: Result) -> tuple[float, float]:
-    """Returns the sizes at which the encoder of `curve` has the VMAF and the XPSNR of `other`."""
-    by_vmaf = [(result.size, result.vmaf) for result in curve]
-    by_xpsnr = [(result.size, result.xpsnr_db) for result in curve]
-    return interpolate_bytes(by_vmaf, other.vmaf), interpolate_bytes(by_xpsnr, other.xpsnr_db)
-
-
-def report_ratios(
-    title: str, result: Result, other: Result, equal_ratios: list[float], verdict: str
-) -> None:
-    ratios = [result.size / other.size, *equal_ratios, result.cpu_s / other.cpu_s]
-    difference = f"{result.vmaf - other.vmaf:+.1f}"
-    row(title, difference, *(f"{ratio:.3f}×" for ratio in ratios), verdict)
-
-
-def report_default(plain: Result, earlier: Result, curve: list[Result]) -> None:
-    """vp cannot make the earlier default any more, so plain ffmpeg stands on both sides."""
-    ratios = [plain.size / size for size in estimate_equal_sizes([earlier, *curve], plain)]
-    is_met = ratios[0] <= MAX_BYTES_RATIO and plain.cpu_s / earlier.cpu_s <= MAX_CPU_RATIO
-    verdict = "met" if is_met else "**missed**"
-    report_ratios("the default against the earlier one", plain, earlier, ratios, verdict)
-
-
-def report_slower(slower: Result, shaka: Result, curve: list[Result]) -> None:
-    ratios = [size / shaka.size for size in estimate_equal_sizes([slower, *curve], shaka)]
-    is_met = slower.size < shaka.size and slower.cpu_s < shaka.cpu_s and slower.vmaf >= shaka.vmaf
-    verdict = "met" if is_met else "**missed**"
-    report_ratios(f"`{SLOWER_RECIPE.stem}` against Shaka Streamer", slower, shaka, ratios, verdict)
-
-
-def compare(source: Source, scratch: Path, turns: int) -> None:
-    encoders = Encoders(source, scratch)
-
-    def prepare_turn() -> dict[str, Encode]:
+def encode_source(source: Source) -> dict[str, Result]:
+    note(f"encoding {source.path.name}")
+    with tempfile.TemporaryDirectory() as scratch:
+        encoders = Encoders(source, Path(scratch))
+        encodes = {
+            "default": encoders.prepare_mp4(),
+            "finer default": encoders.prepare_mp4(f"{{crf: {OTHER_CRF}}}"),
+            "ffmpeg": encoders.prepare_ffmpeg(encoders.read_default_options()),
+            "av1": encoders.prepare_mp4("{codec: av1}"),
+            "slower": encoders.prepare_slower(),
+            "finer slower": encoders.prepare_slower(OTHER_CRF),
+            "shaka": encoders.prepare_shaka(),
+        }
+        times_s = run_together(list(encodes.values()))
         return {
-            "vp's default": encoders.prepare_default(),
-            "ffmpeg with equal settings": encoders.prepare_ffmpeg(encoders.read_default_options()),
-            "ffmpeg with vp's earlier default": encoders.prepare_earlier(EARLIER_CRF),
-            f"vp's `{SLOWER_RECIPE.stem}`": encoders.prepare_slower(),
-            "Shaka Streamer's defaults": encoders.prepare_shaka(),
+            name: score(encode.output, source, cpu_s)
+            for (name, encode), cpu_s in zip(encodes.items(), times_s, strict=True)
         }
 
-    note(f"encoding {source.title}")
-    prepared = [prepare_turn() for _ in range(turns)]
-    results = measure_encodes([list(turn.values()) for turn in prepared], source)
-    table(source.title, "size", "VMAF", "XPSNR", "CPU time")
-    for title, (size, vmaf, xpsnr_db, cpu_s) in zip(prepared[0], results, strict=True):
-        row(title, f"{size / 1000:.0f} kB", f"{vmaf:.2f}", f"{xpsnr_db:.2f} dB", f"{cpu_s:.1f} s")
 
-    earlier_encodes = [encoders.prepare_earlier(crf) for crf in OTHER_EARLIER_CRFS]
-    earlier_curve = measure_encodes([earlier_encodes], source)
-    slower_curve = measure_encodes([[encoders.prepare_slower(OTHER_SLOWER_CRF)]], source)
-
-    _, plain, earlier, slower, shaka = results
-    table(source.title, "VMAF", "size", "at equal VMAF", "at equal XPSNR", "CPU time", "target")
-    report_default(plain, earlier, earlier_curve)
-    report_slower(slower, shaka, slower_curve)
-
-
-def measure(turns: int) -> None:
+def measure() -> list[Figure]:
+    """Adds up the sizes and times of both sources, and takes the mean of their scores."""
     subprocess.check_output(["make", "build/python-bench"], cwd=HERE)
     directory = cached("quality", digest(Path(__file__), inputs.key()), make_sources)
-    sources = [
-        Source("19 s of 360p, in chunks", directory / "360p.mp4", 360),
-        Source("5 s of 720p, unchunked", directory / "720p.mp4", 720),
+    sources = [encode_source(Source(directory / f"{height}p.mp4", height)) for height in (360, 720)]
+
+    def sum_kb(name: str) -> float:
+        return sum(results[name].size for results in sources) / 1000
+
+    def sum_cpu_s(name: str) -> float:
+        return sum(results[name].cpu_s for results in sources)
+
+    def average_vmaf(name: str) -> float:
+        return statistics.mean(results[name].vmaf for results in sources)
+
+    def estimate_kb(name: str, equal_to: str) -> float:
+        """Returns the size at which an encoder has the VMAF of another."""
+        size = 0.0
+        for results in sources:
+            curve = [results[name], results[f"finer {name}"]]
+            points = [(result.size, result.vmaf) for result in curve]
+            size += interpolate_bytes(points, results[equal_to].vmaf)
+        return size / 1000
+
+    plain = "one ffmpeg with equal settings"
+    slower = f"`{SLOWER_RECIPE.stem}`"
+    shaka = "Shaka Streamer's defaults"
+    slower_kb = estimate_kb("slower", equal_to="shaka")
+    default_kb = estimate_kb("default", equal_to="av1")
+    return [
+        Figure("The default: size", "kB", sum_kb("default"), plain, sum_kb("ffmpeg")),
+        Figure("The default: CPU time", "s", sum_cpu_s("default"), plain, sum_cpu_s("ffmpeg")),
+        Figure(f"{slower}: quality", "VMAF", average_vmaf("slower"), shaka, average_vmaf("shaka")),
+        Figure(f"{slower}: size at equal VMAF", "kB", slower_kb, shaka, sum_kb("shaka")),
+        Figure(f"{slower}: CPU time", "s", sum_cpu_s("slower"), shaka, sum_cpu_s("shaka")),
+        Figure("AV1: size at equal VMAF", "kB", sum_kb("av1"), "vp's default", default_kb),
     ]
-    for source in sources:
-        with tempfile.TemporaryDirectory() as scratch:
-            compare(source, Path(scratch), turns)

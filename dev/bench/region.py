@@ -13,12 +13,10 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from common import CACHE, HERE, SAMPLES, TARGET, note, until
+from common import CACHE, HERE, SAMPLES, note, until
 
-RELEASE_AGENT = TARGET / "release/vp-agent"
 # One worker, whose two cores are those of the machine. Each core node has room for the driver.
-SMALL_TYPE = "t3.medium"
-SMALL = ("--instances", "processes", "--workers", "1", "--instance-type", SMALL_TYPE)
+SMALL = ("--instances", "processes", "--workers", "1", "--instance-type", "t3.medium")
 CLIP = SAMPLES / "clip-10s.mp4"
 ROWS_FILE = "rows.jsonl"
 
@@ -132,12 +130,9 @@ def start(
     *options: str,
     name: str = "bench",
     logs: Path = CACHE / "logs",
-    agent: Path | None = RELEASE_AGENT,
     change: Callable[[Path], None] | None = None,
 ) -> Iterator[Region]:
-    """A new, healthy region, with this build of the agent if it exists. `change` may edit the
-    region's own copies of the roles and of the driver.
-    """
+    """Yields a new, healthy region. `change` may edit its own copies of the roles and driver."""
     with tempfile.TemporaryDirectory(prefix=f"vp-{name}-") as temporary:
         directory = Path(temporary)
         own = ("roles", "pipeline") if change else ()
@@ -146,8 +141,6 @@ def start(
                 shutil.copytree(HERE / part, directory / part)
             else:
                 (directory / part).symlink_to(HERE / part)
-        if agent and agent.exists():
-            shutil.copy2(agent, directory / "bin/vp-agent")
         if change:
             change(directory)
         region = Region(directory, name, directory / "state")

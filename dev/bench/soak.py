@@ -11,9 +11,10 @@ from typing import NamedTuple
 
 import inputs
 import live
-from common import cached, digest, minutes, note, row, table, until
+from common import HOUR_S, cached, digest, minutes, note, row, table, until
 from region import Region, start
 
+DURATION_S = 2 * HOUR_S
 CLIP_EVERY_S = 20
 # The run is reported in this many periods. The first half is for warming up.
 PERIODS = 8
@@ -98,10 +99,10 @@ def report(periods: list[list[Sample]]) -> bool:
     return all(verdicts)
 
 
-def measure(duration_s: int) -> bool:
+def check() -> bool:
     """Returns whether nothing keeps growing. Exits if a job fails or the driver ends."""
     clip = cached("soak", digest(Path(__file__), inputs.key()), make_clip) / "clip.mp4"
-    clips_per_period = max(1, duration_s // CLIP_EVERY_S // PERIODS)
+    clips_per_period = DURATION_S // CLIP_EVERY_S // PERIODS
     periods: list[list[Sample]] = [[] for _ in range(PERIODS)]
 
     # With `change`, the region has its own copy of the code, so you can go on editing yours.

@@ -143,6 +143,7 @@ SPEED_LIMITS = alone(
 
 FILES = """dev/lint/files
     dev/lint/imports
+    python3 -B dev/bench/page.py --check
     tests/mutants/run --check
     git apply --check tests/upgrade/next-release.patch tests/nemesis/no-retry.patch
     .github/release-notes >/dev/null"""

@@ -145,10 +145,8 @@ ifneq ($(if $(CHAOS),$(NEMESIS),both),)
 endif
 
 bench: export VP_BIN := $(CURDIR)/bin
-bench: ## check the limits on speed, and measure recovery, the agent, transcoding and scaling
+bench: ## check the limits on speed, and measure the figures of docs/reference/benchmarks.md
 	$(call set-up,$(E2E_PURPOSES),$(E2E_STEPS) $(call step,Downloading test tools,$(TEST_TOOLS)))
 	@$(MAKE) run-$@
-	@$(CARGO) build --locked --quiet --release -p vp-agent
 	@dev/bench/run
-	@tests/nemesis/run --bench
 	@tests/simulator/run --seed 1 --workers 200

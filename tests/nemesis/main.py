@@ -75,7 +75,6 @@ def open_region(
         f"--workers={options.workers}",
         name=f"nemesis-{options.seed}",
         logs=output / "logs",
-        agent=None,
         change=plant_bug if options.patch else None,
     )
 

@@ -269,7 +269,7 @@ struct VideoEncoder {
 }
 
 /// The limits and defaults that depend on the codec. The defaults of both encoders give about the
-/// same SSIM (`docs/reference/benchmarks.md`).
+/// same SSIM on the sample clips.
 struct EncoderOptions {
     presets: &'static [&'static str],
     default_preset: &'static str,

@@ -1,0 +1,76 @@
+"""Generates the tables of the benchmarks' page, and the chart, from the published results.
+
+    python3 dev/bench/page.py [--check]
+
+In the page, a table stands between `<!-- results: NAME ... -->` and `<!-- end -->`.
+"""
+
+import argparse
+import re
+import sys
+from pathlib import Path
+
+from chart import Sample, draw_chart
+from common import HERE
+from results import PUBLISHED, Figure, Results
+
+PAGE = HERE / "docs/reference/benchmarks.md"
+CHART = HERE / "docs/images/scaling.svg"
+BLOCK = re.compile(r"(?s)(<!-- results: (.*?) -->\n).*?(<!-- end -->)")
+# These get a difference, because a ratio would mean nothing.
+DIFFERENCE_UNITS = {"VMAF", "%", "cores"}
+
+
+def format_quantity(value: float, unit: str) -> str:
+    decimals = 2 if value < 1 else 1 if value < 100 else 0
+    separator = "" if unit == "%" else "\N{NO-BREAK SPACE}"
+    return f"{value:,.{decimals}f}{separator}{unit}"
+
+
+def render_table(figures: list[Figure]) -> str:
+    lines = ["| Measurement | vp | Baseline | What the baseline is | vp in relation |"]
+    lines.append("|---|--:|--:|---|--:|")
+    for title, unit, value, baseline_title, baseline in figures:
+        if unit in DIFFERENCE_UNITS:
+            relation = f"{value - baseline:+.1f}".replace("-", "−")
+        else:
+            relation = f"{value / baseline:.2f}×"
+        quantities = [format_quantity(value, unit), format_quantity(baseline, unit)]
+        lines.append(f"| {' | '.join([title, *quantities, baseline_title, relation])} |")
+    return "\n".join(lines) + "\n"
+
+
+def render_files() -> dict[Path, str]:
+    results = Results.load(PUBLISHED)
+
+    def render_block(block: re.Match[str]) -> str:
+        beginning, names, end = block.groups()
+        if names == "origin":
+            body = f"All figures are from commit `{results.commit}` and {results.date}, on one"
+            body += f" computer with\n{results.computer}.\n"
+        else:
+            body = render_table(results.list_figures(*names.split()))
+        return f"{beginning}\n{body}\n{end}"
+
+    samples = [Sample(**sample) for sample in results.benchmarks["scaling"]]
+    return {PAGE: BLOCK.sub(render_block, PAGE.read_text()), CHART: draw_chart(samples)}
+
+
+def write() -> None:
+    for path, text in render_files().items():
+        path.write_text(text)
+
+
+def check() -> None:
+    for path, text in render_files().items():
+        if path.read_text() != text:
+            sys.exit(f"{path.name} differs from {PUBLISHED.name}; run python3 dev/bench/page.py")
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--check", action="store_true", help="only fail if a file would change")
+    if parser.parse_args().check:
+        check()
+    else:
+        write()

@@ -1,0 +1,75 @@
+"""The results of the benchmarks as data. All of one file are from one commit on one computer."""
+
+import dataclasses
+import datetime
+import json
+import os
+import re
+import subprocess
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from common import CACHE, HERE
+
+PUBLISHED = HERE / "docs/reference/benchmarks.json"
+UNFINISHED = CACHE / "results.json"
+# A change to any other file does not make the results outdated.
+MEASURED_PATHS = [".", ":!docs", ":!*.md", ":!tests", ":!dev/bench"]
+
+
+class Figure(NamedTuple):
+    """A measurement of vp, beside that of a peer or a baseline in the same unit."""
+
+    title: str
+    unit: str
+    value: float
+    baseline_title: str
+    baseline: float
+
+
+@dataclasses.dataclass
+class Results:
+    commit: str
+    computer: str
+    date: str
+    # Each benchmark has its figures, except for `scaling`, which has the samples of its chart.
+    benchmarks: dict[str, list[dict[str, Any]]]
+
+    @staticmethod
+    def load(path: Path) -> "Results":
+        return Results(**json.loads(path.read_text()))
+
+    @staticmethod
+    def resume() -> "Results":
+        """Returns the results that this code already has on this computer."""
+        new = Results(find_commit(), describe_computer(), str(datetime.date.today()), {})
+        if not UNFINISHED.exists():
+            return new
+
+        kept = Results.load(UNFINISHED)
+        return kept if (kept.commit, kept.computer) == (new.commit, new.computer) else new
+
+    def save(self, path: Path = UNFINISHED) -> None:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(json.dumps(dataclasses.asdict(self), indent=1) + "\n")
+
+    def list_figures(self, *names: str) -> list[Figure]:
+        return [Figure(**entry) for name in names for entry in self.benchmarks[name]]
+
+
+def find_commit() -> str:
+    """Returns the last commit that has changed what is measured."""
+
+    def run_git(*arguments: str) -> str:
+        command = ["git", *arguments, "--", *MEASURED_PATHS]
+        return subprocess.check_output(command, cwd=HERE, text=True).strip()
+
+    commit = run_git("log", "--max-count=1", "--format=%h")
+    return f"{commit}-dirty" if run_git("status", "--porcelain") else commit
+
+
+def describe_computer() -> str:
+    processor = re.findall(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())[0]
+    processor = re.sub(r"\((R|TM)\)| Processor| CPU", "", processor)
+    memory_gib = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30
+    return f"{os.cpu_count()} vCPUs ({processor}) and {memory_gib:.0f} GiB of memory"
