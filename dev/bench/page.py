@@ -18,17 +18,16 @@ PAGE = HERE / "docs/reference/benchmarks.md"
 CHART = HERE / "docs/images/scaling.svg"
 BLOCK = re.compile(r"(?s)(<!-- results: (.*?) -->\n).*?(<!-- end -->)")
 # These get a difference, because a ratio would mean nothing.
-DIFFERENCE_UNITS = {"VMAF", "%", "cores"}
+DIFFERENCE_UNITS = {"VMAF", "cores"}
 
 
 def format_quantity(value: float, unit: str) -> str:
     decimals = 2 if value < 1 else 1 if value < 100 else 0
-    separator = "" if unit == "%" else "\N{NO-BREAK SPACE}"
-    return f"{value:,.{decimals}f}{separator}{unit}"
+    return f"{value:,.{decimals}f}\N{NO-BREAK SPACE}{unit}"
 
 
 def render_table(figures: list[Figure]) -> str:
-    lines = ["| Measurement | vp | Baseline | What the baseline is | vp in relation |"]
+    lines = ["| Measurement | vp | Baseline | What the baseline is | Ratio or difference |"]
     lines.append("|---|--:|--:|---|--:|")
     for title, unit, value, baseline_title, baseline in figures:
         if unit in DIFFERENCE_UNITS:
