@@ -38,6 +38,7 @@ use vp_common::files::change_owner;
 use vp_common::process::{NOBODY, find_binary};
 
 pub use crate::confinement::{Confinement, OPT_IN_VARIABLE, has_landlock};
+pub use crate::system_calls::Profile;
 
 /// The dynamic linker and the shared libraries read these paths.
 const SYSTEM_PATHS: [&str; 5] = ["/usr", "/lib", "/lib64", "/etc/ld.so.cache", "/dev/urandom"];
@@ -52,17 +53,6 @@ const PYTHON_PATHS: [&str; 4] = [
 ];
 /// A receiver buffers at most 32 MiB of RTMP, and the stacks of libsrt's threads take 40 MiB.
 const RECEIVER_MEMORY_BYTES: u64 = 192 << 20;
-
-/// The kinds of confined processes, which differ in what they need.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Profile {
-    /// It reads and writes plain files, as ffmpeg and the receiver of RTMP do.
-    Plain,
-    /// It can also create directories, lock files, read the CPU's features and receive descriptors.
-    Python,
-    /// It can also use a UDP socket that it has inherited.
-    Srt,
-}
 
 /// Builds a command that runs `binary` from `PATH` in the sandbox. The process works in
 /// `directory` and must get paths relative to it, because `nobody` may be unable to search the

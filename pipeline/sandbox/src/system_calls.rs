@@ -8,7 +8,16 @@ use seccompiler::{
     SeccompFilter, SeccompRule,
 };
 
-use crate::Profile;
+/// The kinds of confined processes, which differ in what they need.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Profile {
+    /// It reads and writes plain files, as ffmpeg and the receiver of RTMP do.
+    Plain,
+    /// It can also create directories, lock files, read the CPU's features and receive descriptors.
+    Python,
+    /// It can also use a UDP socket that it has inherited.
+    Srt,
+}
 
 #[rustfmt::skip]
 const ALLOWED: &[c_long] = &[
