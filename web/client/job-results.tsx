@@ -9,7 +9,6 @@ import { describeEdits } from "./edits.tsx";
 import { removeJob, serverNow } from "./events.ts";
 import { formatBytes, formatDuration } from "./format.ts";
 import { findMainOutput, findOutput, findPlayableOutput, getOutputUrl, toResult } from "./job.ts";
-import type { Result } from "./job.ts";
 import { copyText, runAction, showNotices } from "./notices.ts";
 import { OutputList, RowsButtons } from "./output-list.tsx";
 import { ClosePlayer, getPlayback, selectedPlayback } from "./player.tsx";
@@ -20,7 +19,6 @@ import { Thumbnails } from "./thumbnails.tsx";
 import { Warning } from "./warning.tsx";
 
 export function Outcome({ job }: { job: Job }) {
-  const result = toResult(job);
   const deletionDate = getDeletionDate(job, serverNow());
   const processingS = job.closed_unix_ms
     ? (job.closed_unix_ms - job.submitted_unix_ms) / 1000
