@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use vp_aws::ec2::Instance;
 use vp_aws::s3::StoreError;
+use vp_aws::topics::HEARTBEAT_INTERVAL;
 use vp_common::keys::{STATUS, alarm_webhook, sealing_key};
 use vp_common::user_data::Buckets;
 use vp_jobs::{event, keys};
@@ -18,8 +19,6 @@ use crate::progress::Progress;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A volume may still be attached shortly after the termination of its instance.
 const DETACH_TIMEOUT: Duration = Duration::from_secs(120);
-/// CloudWatch expects a heartbeat in every minute (`SilenceAlarm` in the template).
-const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Deployment {
     /// Removes everything that costs money, except the buckets. Returns the resources that

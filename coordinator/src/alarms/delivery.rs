@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
-use vp_aws::topics::Topics;
+use vp_aws::topics::{HEARTBEAT_INTERVAL, Topics};
 use vp_cluster::{CLUSTER, Command, EventKind, ExternalText, Receiver};
 
 use super::{messages::Message, webhook::Webhook};
@@ -18,8 +18,6 @@ const MESSAGE_INTERVAL: Duration = Duration::from_secs(10);
 const REMINDER_INTERVAL: Duration = Duration::from_secs(4 * 3600);
 /// Alertmanager resolves an alert that its client does not repeat.
 const ALERTMANAGER_INTERVAL: Duration = Duration::from_secs(60);
-/// CloudWatch expects a heartbeat in every minute (`SilenceAlarm` in the template).
-const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 
 pub enum Destination<'a> {
     Webhook(&'a Webhook),

@@ -1,10 +1,14 @@
 //! Client of SNS. A topic is named by its ARN.
 
+use std::time::Duration;
+
 use aws_config::SdkConfig;
 use aws_sdk_sns::Client;
 
 use crate::error::{CloudError, translate};
 
+/// CloudWatch expects a heartbeat in every minute (`SilenceAlarm` in the template).
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 /// SNS refuses a longer subject, and one with control characters.
 const MAX_SUBJECT_CHARS: usize = 99;
 

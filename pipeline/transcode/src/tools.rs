@@ -139,8 +139,8 @@ impl Tools {
     }
 
     /// Counts a process of an earlier task among those of this one.
-    pub fn adopt(&self, pid: Option<u32>) {
-        self.pids.lock().unwrap_or_else(PoisonError::into_inner).extend(pid);
+    pub fn adopt(&self, pid: u32) {
+        self.pids.lock().unwrap_or_else(PoisonError::into_inner).push(pid);
     }
 
     /// Runs ffprobe within its time limit, and passes each line of its output to `on_line`.
@@ -299,10 +299,10 @@ impl Tools {
         let child = spawned
             .map_err(|error| Failure::Exhausted(format!("{name} cannot be started: {error:#}")))?;
 
-        self.adopt(child.id());
-        if let Some(pid) = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())) {
+        if let Some(pid) = child.id() {
+            self.adopt(pid);
             // This fails if the priority is lower already. Threads that start later inherit it.
-            let _ = setpriority_process(Some(pid), self.nice);
+            let _ = setpriority_process(Pid::from_raw(pid.cast_signed()), self.nice);
         }
         Ok(child)
     }

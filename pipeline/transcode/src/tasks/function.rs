@@ -58,7 +58,7 @@ pub async fn run_pass(
         is_for_batch: attempt.plan.batch.is_some(),
     };
     if let Some(runner) = attempt.transcoder.idle_runners.take(&key) {
-        attempt.tools.adopt(Some(runner.home.pid));
+        attempt.tools.adopt(runner.home.pid);
         match Box::pin(run_in(runner, attempt, decoder, step, position)).await {
             // What earlier tasks have left in the process must not fail this one.
             Err(Failure::Function { .. } | Failure::Exhausted(_)) => {}
