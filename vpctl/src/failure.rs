@@ -27,12 +27,9 @@ pub type Exit = Result<u8, Failure>;
 /// Why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// The arguments are invalid.
+    /// An argument or a setting is invalid. The text says what is allowed instead.
     #[error("{0}")]
     Usage(String),
-    /// A wrong setting, with its file and line.
-    #[error("{0}")]
-    Setting(String),
     /// The cluster's address is not known.
     #[error("no cluster is known: {reason}")]
     NoCluster { reason: String },
@@ -87,7 +84,7 @@ impl From<vp_store::Error> for Failure {
 impl From<DeployError> for Failure {
     fn from(error: DeployError) -> Self {
         match error {
-            DeployError::Setting(reason) => Self::Setting(reason),
+            DeployError::Setting(reason) => Self::Usage(reason),
             DeployError::Refused(reason) => Self::Refused(reason),
             DeployError::WithAdvice { problem, advice } => Self::WithAdvice { problem, advice },
             other => Self::Deploy(other),
@@ -112,7 +109,7 @@ impl Failure {
 
     pub fn exit_code(&self) -> u8 {
         match self {
-            Self::Usage(_) | Self::Setting(_) => EXIT_USAGE,
+            Self::Usage(_) => EXIT_USAGE,
             Self::Region { exit_code, .. } => *exit_code,
             _ => EXIT_FAILED,
         }
@@ -121,7 +118,6 @@ impl Failure {
     /// Returns the next step for the user, if there is one.
     pub fn next_step(&self) -> Option<&str> {
         let advice = match self {
-            Self::Usage(_) => "vpctl --help lists the commands",
             Self::NoCluster { .. } if cfg!(not(feature = "dev")) => {
                 "run this in `vpctl cloud shell`"
             }

@@ -82,12 +82,12 @@ fn choose_name(directory: &Path, name: Option<String>) -> Result<String, Failure
     if is_function_name(&name) {
         return Ok(name);
     }
-    Err(Failure::Setting(format!("function {name:?}: use --name with {FUNCTION_NAME_RULE}")))
+    Err(Failure::Usage(format!("function {name:?}: use --name with {FUNCTION_NAME_RULE}")))
 }
 
 async fn pack(context: &Context, directory: &Path) -> Result<PackedFunction, Failure> {
     pack_function(directory, find_python_version(context)).await.map_err(|error| match error {
-        PackError::Invalid(error) => Failure::Setting(error.to_string()),
+        PackError::Invalid(error) => Failure::Usage(error.to_string()),
         error => Failure::with_advice(error.to_string(), "correct that, and repeat the command"),
     })
 }

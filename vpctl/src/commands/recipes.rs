@@ -92,9 +92,9 @@ async fn show(store: &Store, screen: &Screen, name: &str) -> Exit {
 }
 
 fn read_file(file: &Path) -> Result<RecipeSource, Failure> {
-    let source = RecipeSource::read(file).map_err(|error| Failure::Setting(error.to_string()))?;
+    let source = RecipeSource::read(file).map_err(|error| Failure::Usage(error.to_string()))?;
     check_name(&source.name)
-        .map_err(|problem| Failure::Setting(format!("{problem}; rename {}", file.display())))?;
+        .map_err(|problem| Failure::Usage(format!("{problem}; rename {}", file.display())))?;
     Ok(source)
 }
 

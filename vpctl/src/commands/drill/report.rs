@@ -71,7 +71,8 @@ impl Report {
             .column("STARTED", |slot| format_time_or(slot.started_ms, "not yet"))
             .column("HEALTHY", |slot| format_time_or(slot.healthy_ms, "not yet"))
             .optional("PROOF", |slot| slot.proof.as_ref())
-            .render(screen);
+            .wrap(screen, usize::MAX)
+            .concat();
         text +=
             &screen.render_section("SLOTS (from STARTED to HEALTHY: the role's own start)", &slots);
 
