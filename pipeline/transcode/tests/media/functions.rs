@@ -261,6 +261,35 @@ async fn slow_unchanged_frames_keep_their_times_colours_and_audio() {
 
 #[tokio::test]
 #[ignore = "needs ffmpeg: run make e2e"]
+async fn slow_the_conversion_to_rgb_and_back_costs_less_than_a_step_of_crf() {
+    // One step of x264's CRF costs about this much, and is our rule of thumb for an invisible loss.
+    const MAX_LOSS_DB: f64 = 0.6;
+
+    let harness = Harness::new(UNCHANGED).await;
+    let sample = harness.fixture.path("bigbuckbunny.mp4");
+    fs::copy(vp_testkit::components().join("samples/bigbuckbunny.mp4"), &sample).unwrap();
+
+    let plain = harness.fixture.transcode_unchunked(&sample, VIDEO).await;
+    let plain_db = measure_psnr_db(&plain.video(), &sample);
+    let transformed = harness.run_unchunked(&sample, VIDEO).await;
+    let transformed_db = measure_psnr_db(&transformed.video(), &sample);
+
+    assert_near(transformed_db, plain_db, MAX_LOSS_DB, "the PSNR");
+}
+
+/// Returns the PSNR of a file's mean squared error against the source.
+fn measure_psnr_db(file: &Path, source: &Path) -> f64 {
+    let options = format!("-i {} -an -lavfi psnr=stats_file=- -f null", source.display());
+    let statistics = String::from_utf8(decode(file, &options)).unwrap();
+    let parse_error = |rest: &str| rest.split(' ').next().unwrap().parse::<f64>().unwrap();
+    let total_error: f64 = statistics.split("mse_avg:").skip(1).map(parse_error).sum();
+
+    let mean_error = total_error / statistics.lines().count() as f64;
+    10.0 * (255.0 * 255.0 / mean_error).log10()
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg: run make e2e"]
 async fn slow_a_transform_reaches_every_output_and_only_the_first_attempt_counts() {
     let code = "
 import numpy as np
