@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 import inputs
-from common import HERE, SAMPLES, busy_s, cached, digest
+from common import HERE, SAMPLES, Times, busy_s, cached, digest
 from results import Figure
 
 RESNET_TURNS = 3
@@ -58,8 +58,10 @@ def fetch_packages(scratch: Path, function: Path) -> None:
     transcode(scratch, SAMPLES / "bikes.mp4", "--function", function, "--end", "1")
 
 
-def find_median_wall_s(runs: list[Run]) -> float:
-    return statistics.median(run.wall_s for run in runs)
+def find_median_times(runs: list[Run]) -> Times:
+    wall_s = statistics.median(run.wall_s for run in runs)
+    cpu_s = statistics.median(run.cpu_s for run in runs)
+    return Times(wall_s, cpu_s)
 
 
 def make_minute(directory: Path) -> None:
@@ -130,7 +132,7 @@ def make_resnet(directory: Path) -> None:
     inputs.ffmpeg("-stream_loop -1 -i", SAMPLES / "bikes.mp4", video, directory / "bikes.mp4")
 
 
-def compare_resnet(scratch: Path) -> Figure:
+def compare_resnet(scratch: Path) -> list[Figure]:
     key = digest(Path(__file__), RESNET, RESNET_REQUIREMENTS, inputs.key())
     directory = cached("resnet", key, make_resnet)
     function = directory / "resnet"
@@ -148,15 +150,18 @@ def compare_resnet(scratch: Path) -> Figure:
     if not len(vp_rows) == len(loop_rows) == RESNET_ROWS:
         sys.exit(f"bench: ResNet has {len(vp_rows)} rows in vp, and {len(loop_rows)} in the loop")
 
-    title = "ResNet-18 on 2 min, at 5 frames a second: time"
+    vp = find_median_times(vp_runs)
+    loop = find_median_times(loop_runs)
+    title = "ResNet-18 on 2 min, at 5 frames a second"
     baseline_title = "a PyAV loop on one thread"
-    return Figure(
-        title, "s", find_median_wall_s(vp_runs), baseline_title, find_median_wall_s(loop_runs)
-    )
+    return [
+        Figure(f"{title}: time", "s", vp.wall_s, baseline_title, loop.wall_s),
+        Figure(f"{title}: CPU time", "s", vp.cpu_s, baseline_title, loop.cpu_s),
+    ]
 
 
 def measure() -> list[Figure]:
     subprocess.check_output(["make", "build/python-bench"], cwd=HERE)
     with tempfile.TemporaryDirectory() as directory:
         scratch = Path(directory)
-        return [compare_resnet(scratch), compare_cuts(scratch), compare_identity(scratch)]
+        return [*compare_resnet(scratch), compare_cuts(scratch), compare_identity(scratch)]

@@ -2,6 +2,7 @@
 
 import json
 import subprocess
+import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -47,8 +48,11 @@ def measure_processes() -> list[Figure]:
 
 def measure_gray_faults() -> list[Figure]:
     """The end-to-end fault test has the code that injects these."""
-    printed = subprocess.check_output([HERE / "tests/nemesis/run", "--bench"])
-    return [Figure(*fields) for fields in json.loads(printed)]
+    command = [HERE / "tests/nemesis/run", "--bench"]
+    nemesis = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=False)
+    if nemesis.returncode != 0:
+        sys.exit(f"{nemesis.stdout}bench: the end-to-end fault test has failed")
+    return [Figure(*fields) for fields in json.loads(nemesis.stdout)]
 
 
 def measure_idle_cores() -> float:

@@ -43,7 +43,8 @@ class Results:
     def resume() -> "Results":
         """Returns the results that this code already has on this computer."""
         new = Results(find_commit(), describe_computer(), str(datetime.date.today()), {})
-        if not UNFINISHED.exists():
+        # Uncommitted code may have changed since the last run.
+        if new.commit.endswith("-dirty") or not UNFINISHED.exists():
             return new
 
         kept = Results.load(UNFINISHED)
