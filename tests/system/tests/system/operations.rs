@@ -114,7 +114,7 @@ fn move_without_disk(region: &Region, name: &str) -> anyhow::Result<()> {
 }
 
 /// Brokers know ZooKeeper by the names of its slots, so none restarts when all members have moved.
-/// The moves can put two members into one zone (docs/roadmap.md), so the region is not shared.
+/// The moves can put two members into one zone, so the region is not shared.
 #[test]
 #[ignore = "needs a region: run make test-all"]
 fn long_zookeeper_members_and_a_broker_move_without_their_disks() -> anyhow::Result<()> {
