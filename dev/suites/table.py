@@ -81,8 +81,8 @@ FIRST_RUN = "tests/container/first-run root; tests/container/first-run user"
 
 # Suites start in this order, so the longest come first.
 QUICK = [
-    Suite("driver", pytest(f"pipeline/driver/tests --ignore={DRIVER_REGION}")),
     Suite("set-up", pytest("tests/setup")),
+    Suite("driver", pytest(f"pipeline/driver/tests --ignore={DRIVER_REGION}")),
     Suite("runner", pytest("dev/suites")),
     Suite("web-types", "web/node_modules/.bin/tsc --project web"),
     Suite("web-unit", node("units")),

@@ -1,5 +1,6 @@
 // Takes the screenshots in docs/images from a running region. First send it a live stream, as
-// docs/using/live.md shows, and keep it running:
+// docs/using/live.md shows, and keep it running. Use bigbuckbunny.mp4, because the other samples
+// have rotated hues.
 //
 //     eval "$(vpctl dev env)"
 //     node tests/screenshots.ts ANY-LARGE-FILE.mp4
