@@ -57,16 +57,16 @@ pub fn check_dolby_vision(stream: &StreamHeader) -> Option<Warning> {
     is_incompatible.then(|| Warning::new(WarningCode::DolbyVision, message))
 }
 
-/// Screen recorders leave the fourth byte of a Windows bitmap at 0, so compositing could turn the
-/// whole video black. Players ignore it too.
+/// Screen recorders leave the fourth byte of a Windows bitmap at 0, and lossless codecs such as
+/// HuffYUV keep it, so compositing could turn the whole video black. Players ignore it too.
 fn has_doubtful_alpha(stream: &StreamHeader, container: &str) -> bool {
-    container == "avi" && stream.codec_name == "rawvideo" && stream.pix_fmt == "bgra"
+    container == "avi" && stream.pix_fmt == "bgra"
 }
 
 /// Warns if transparency may be ignored.
 pub fn check_alpha(stream: &StreamHeader, container: &str) -> Option<Warning> {
-    let message = "The uncompressed AVI may have transparency, which is ignored. If it has, export \
-        the video as ProRes 4444.";
+    let message = "The AVI may have transparency, which is ignored. If it has, export the video \
+        as ProRes 4444.";
     has_doubtful_alpha(stream, container).then(|| Warning::new(WarningCode::AlphaIgnored, message))
 }
 

@@ -58,15 +58,17 @@ async fn slow_transparent_pixels_become_black_in_any_format() {
 
 #[tokio::test]
 #[ignore = "needs ffmpeg: run make e2e"]
-async fn slow_an_uncompressed_screen_recording_does_not_become_black() {
+async fn slow_a_screen_recording_does_not_become_black() {
     let fixture = Fixture::new();
     let white = "color=s=128x64:d=0.2,format=gbrap,geq=r=255:g=255:b=255:a=0";
-    let clip =
-        fixture.make("clip.avi", &format!("-f lavfi -i {white} -c:v rawvideo -pix_fmt bgra"));
+    for codec in ["rawvideo", "huffyuv", "ffv1"] {
+        let clip =
+            fixture.make("clip.avi", &format!("-f lavfi -i {white} -c:v {codec} -pix_fmt bgra"));
 
-    let result = fixture.transcode_unchunked(&clip, VIDEO).await;
-    assert_stripes(&result.video(), [255; 4], "bgra");
-    assert_eq!(result.warning_codes(), [WarningCode::AlphaIgnored]);
+        let result = fixture.transcode_unchunked(&clip, VIDEO).await;
+        assert_stripes(&result.video(), [255; 4], codec);
+        assert_eq!(result.warning_codes(), [WarningCode::AlphaIgnored]);
+    }
 }
 
 /// The outputs have the source's size and a smaller one, because ffmpeg converts these differently.
