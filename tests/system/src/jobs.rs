@@ -4,13 +4,13 @@ use std::{collections::BTreeMap, sync::PoisonError, time::Duration};
 
 use anyhow::{Context, ensure};
 
-use crate::{Region, region::sample, wait_until};
+use crate::{Region, progress::wait_while_progressing, region::sample};
 
 /// Failures interrupt a job of this sample, which is the shortest that is split into chunks.
 pub const CLIP: &str = "clip-30s.mp4";
 /// This recipe transcodes video and audio with little work.
 pub const RECIPE: &str = "360p";
-/// This is enough for any job on a busy host.
+/// Even on a busy host, any job advances within this time.
 pub const JOB_LIMIT: Duration = Duration::from_secs(300);
 
 /// Output name to SHA-256.
@@ -43,14 +43,18 @@ impl Region {
         self.wait_job(&self.submit_once(clip, recipe)?, JOB_LIMIT)
     }
 
-    /// Waits until the job is done.
+    /// Waits until the job is done. The deadline applies to each percent of its progress.
     pub fn wait_job(&self, job: &str, deadline: Duration) -> anyhow::Result<Hashes> {
-        let job = wait_until(&format!("job {job} has ended"), deadline, || {
-            let now = self.json(&["jobs", "show", job])?;
-            let state = now["state"].as_str().unwrap_or_default();
-            ensure!(["done", "failed", "cancelled"].contains(&state), "{now}");
-            Ok(Some(now))
-        })?;
+        let job =
+            wait_while_progressing(&format!("job {job} has ended"), deadline, |milestones| {
+                let now = self.json(&["jobs", "show", job])?;
+                let percent = 100.0 * now["progress"].as_f64().unwrap_or_default();
+                milestones.insert(percent as usize);
+
+                let state = now["state"].as_str().unwrap_or_default();
+                ensure!(["done", "failed", "cancelled"].contains(&state), "{now}");
+                Ok(Some(now))
+            })?;
         ensure!(job["state"] == "done", "{job}");
         let outputs = job["outputs"].as_array().context("no list of outputs")?;
         let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();

@@ -35,6 +35,7 @@ pub mod kubernetes;
 mod logs;
 pub mod machine;
 pub mod operator;
+mod progress;
 pub mod prometheus;
 pub mod reach;
 pub mod region;

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use vp_testkit::processes::{Process, Signal, of_slots};
 
-use crate::{Region, wait_until};
+use crate::{Region, progress::wait_while_progressing, wait_until};
 
 #[derive(Debug, Clone, Deserialize)]
 pub struct Slot {
@@ -147,7 +147,8 @@ impl Region {
 
     /// Waits until every slot is healthy and none is on the instance `dead`. Returns how long after
     /// `killed` all slots were assigned again. A slot does not count if its volume is in a zone
-    /// without free memory: it waits for a new instance there.
+    /// without free memory: it waits for a new instance there. The deadline begins again as slots
+    /// recover.
     pub fn wait_healed(
         &self,
         dead: &str,
@@ -155,7 +156,8 @@ impl Region {
         deadline: Duration,
     ) -> anyhow::Result<Duration> {
         let mut placed = None;
-        wait_until(&format!("every slot is healthy without {dead}"), deadline, || {
+        let what = format!("every slot is healthy without {dead}");
+        wait_while_progressing(&what, deadline, |milestones| {
             let slots = self.slots()?;
             let left: Vec<&Slot> =
                 slots.iter().filter(|slot| slot.instance.is_none() || slot.is_on(dead)).collect();
@@ -169,6 +171,7 @@ impl Region {
                 placed = left.iter().all(waits).then(|| killed.elapsed());
             }
             let unhealthy: Vec<&Slot> = slots.iter().filter(|slot| !slot.healthy()).collect();
+            milestones.insert(unhealthy.len());
             ensure!(left.is_empty() && unhealthy.is_empty(), "{left:?} {unhealthy:?}");
             Ok(placed)
         })

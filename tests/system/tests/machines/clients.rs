@@ -79,7 +79,7 @@ fn with_machines_vpctl_shows_pods_like_slots() -> anyhow::Result<()> {
     })
 }
 
-/// Its last line opens a browser. The test `system` has one.
+/// It does not watch the stream in a browser, because the test `system` does.
 #[test]
 #[ignore = "needs root and the image: run make e2e"]
 fn with_machines_the_documented_live_stream_works_as_written() -> anyhow::Result<()> {

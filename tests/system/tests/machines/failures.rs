@@ -22,8 +22,8 @@ use crate::{
     run_scenario, start_region, transcode_clip,
 };
 
-/// From a failure until everything is healthy, on two busy processors: the lease, a new machine,
-/// and the slowest role's start.
+/// The longest wait for the next step of a recovery, which can need the lease, a new machine and
+/// the slowest role's start.
 const HEALED: Duration = Duration::from_secs(180);
 /// From the end of a pause until a watchdog, whose timer has expired, has killed a JVM.
 const KILLED_AFTER_PAUSE: Duration = Duration::from_secs(10);
@@ -32,7 +32,7 @@ const STREAM: &str = "driver-1";
 /// Waits until everything is healthy without `dead`, and checks that the driver runs once.
 fn healed(region: &Region, dead: &str, since: Instant) -> anyhow::Result<()> {
     region.wait_healed(dead, since, HEALED)?;
-    region.wait_healthy(HEALED.saturating_sub(since.elapsed()))?;
+    region.wait_healthy(HEALED)?;
     println!("   healthy after {:.1} s", since.elapsed().as_secs_f32());
     let mut running = Vec::new();
     for node in region.nodes()? {
