@@ -55,7 +55,7 @@ fn measure_face_detail(path: &Path) -> Vec<u8> {
 #[ignore = "needs ffmpeg and NumPy: run make e2e"]
 fn slow_the_first_function_of_the_guide_gives_the_rows_shown_there() {
     let fixture = Fixture::new();
-    copy_sample(&fixture, "bikes.mp4", "talk.mp4");
+    copy_sample(&fixture, "clip-10s.mp4", "talk.mp4");
     let code = &read_guide_blocks("python")[0];
     assert!(code.lines().count() <= 10);
     fs::rename(write_function(&fixture, code), fixture.path("brightness")).unwrap();
