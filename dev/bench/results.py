@@ -44,11 +44,15 @@ class Results:
         """Returns the results that this code already has on this computer."""
         new = Results(find_commit(), describe_computer(), str(datetime.date.today()), {})
         # Uncommitted code may have changed since the last run.
-        if new.commit.endswith("-dirty") or not UNFINISHED.exists():
+        if new.is_uncommitted or not UNFINISHED.exists():
             return new
 
         kept = Results.load(UNFINISHED)
         return kept if (kept.commit, kept.computer) == (new.commit, new.computer) else new
+
+    @property
+    def is_uncommitted(self) -> bool:
+        return self.commit.endswith("-dirty")
 
     def save(self, path: Path = UNFINISHED) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)

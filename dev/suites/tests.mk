@@ -147,6 +147,6 @@ endif
 bench: export VP_BIN := $(CURDIR)/bin
 bench: ## check the limits on speed, and measure the figures of docs/reference/benchmarks.md
 	$(call set-up,$(E2E_PURPOSES),$(E2E_STEPS) $(call step,Downloading test tools,$(TEST_TOOLS)))
-	@$(MAKE) run-$@
 	@dev/bench/run
+	@$(MAKE) run-$@
 	@tests/simulator/run --seed 1 --workers 200
