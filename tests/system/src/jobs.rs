@@ -45,19 +45,26 @@ impl Region {
 
     /// Waits until the job is done. The deadline applies to each percent of its progress.
     pub fn wait_job(&self, job: &str, deadline: Duration) -> anyhow::Result<Hashes> {
-        let job =
-            wait_while_progressing(&format!("job {job} has ended"), deadline, |milestones| {
-                let now = self.json(&["jobs", "show", job])?;
-                let percent = 100.0 * now["progress"].as_f64().unwrap_or_default();
-                milestones.insert(percent as usize);
+        let what = format!("job {job} has ended");
+        let job = wait_while_progressing(&what, deadline, |milestones| {
+            let now = self.json(&["jobs", "show", job])?;
+            milestones.extend(read_percent_done(&now));
 
-                let state = now["state"].as_str().unwrap_or_default();
-                ensure!(["done", "failed", "cancelled"].contains(&state), "{now}");
-                Ok(Some(now))
-            })?;
+            let state = now["state"].as_str().unwrap_or_default();
+            ensure!(["done", "failed", "cancelled"].contains(&state), "{now}");
+            Ok(Some(now))
+        })?;
         ensure!(job["state"] == "done", "{job}");
         let outputs = job["outputs"].as_array().context("no list of outputs")?;
         let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
         Ok(outputs.iter().map(|one| (text(&one["name"]), text(&one["sha256"]))).collect())
     }
+}
+
+fn read_percent_done(job: &serde_json::Value) -> Option<usize> {
+    let fraction = match job["progress"].as_f64() {
+        Some(fraction) => fraction,
+        None => job["chunks_done"].as_f64()? / job["chunks_total"].as_f64()?.max(1.0),
+    };
+    Some((100.0 * fraction) as usize)
 }
