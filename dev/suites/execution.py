@@ -44,7 +44,7 @@ def run_suites(suites: Sequence[Suite], at_once: int) -> list[Result]:
 
     try:
         while waiting or running:
-            while waiting and len(running) < at_once:
+            while waiting and count_heavy(running.values()) < at_once:
                 started = start(waiting.pop(0))
                 running[started.process.pid] = started
 
@@ -60,6 +60,10 @@ def run_suites(suites: Sequence[Suite], at_once: int) -> list[Result]:
         wait_for_children()
     kill_children()
     return results
+
+
+def count_heavy(running: Iterable[Running]) -> int:
+    return sum(not started.suite.is_light for started in running)
 
 
 def start(suite: Suite) -> Running:

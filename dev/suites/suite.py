@@ -27,6 +27,8 @@ class Suite:
     action: Tests | str
     # The suite waits for those that run side by side, and then has the computer to itself.
     alone: bool = False
+    # The suite mostly waits for timers, so it does not keep the next one from starting.
+    is_light: bool = False
     needs: str | None = None
 
     @property

@@ -67,7 +67,7 @@ def alone(*suites: Suite) -> list[Suite]:
 WEB_FILES = {path.name.removesuffix(".test.ts") for path in Path("web/tests").glob("*.test.ts")}
 WEB_SLOW = ["cost", "pages", "playback", "players-slow"]
 WEB_OF_SCENARIOS = ["live", "region", "rolling-update", "upload"]
-WEB_OTHERS = sorted(WEB_FILES - {"browser", "units", *WEB_SLOW, *WEB_OF_SCENARIOS})
+WEB_OTHERS = sorted(WEB_FILES - {"browser", "deadlines", "units", *WEB_SLOW, *WEB_OF_SCENARIOS})
 DRIVER_REGION = "pipeline/driver/tests/test_end_to_end.py"
 AWS_BACKUPS = "dev/localcloud/aws/tests/test_backups.py"
 MOTO = "build/components/moto"
@@ -93,9 +93,10 @@ CHECK = [Suite("unit", nextest("check", "--run-ignored default")), *QUICK]
 TEST = [
     Suite("rust", nextest("test")),
     Suite("web", node(*WEB_OTHERS)),
-    Suite("media", media("media")),
+    Suite("web-deadlines", node("deadlines"), is_light=True),
     Suite("browser", node("browser")),
-    Suite("aws", pytest(f"dev/localcloud/aws/tests --ignore={AWS_BACKUPS}", MOTO)),
+    Suite("aws", pytest(f"dev/localcloud/aws/tests --ignore={AWS_BACKUPS}", MOTO), is_light=True),
+    Suite("media", media("media")),
     *QUICK,
     Suite("smoke", scenarios("smoke"), alone=True),
 ]

@@ -119,6 +119,13 @@ def test_suites_run_side_by_side_before_those_that_run_alone() -> None:
     assert json.loads(run(suites, "--list", exit_code=0)) == ["b c", "a"]
 
 
+def test_a_light_suite_leaves_its_processor_to_the_next() -> None:
+    wait = f"timeout {DEADLINE_SECONDS // 2} sh -c 'until [ -e started ]; do sleep 0.1; done'"
+    waiting = f"Suite('a', {wait!r}, is_light=True), Suite('b', {wait!r})"
+
+    run(f"{waiting}, Suite('c', 'touch started')", exit_code=0)
+
+
 def test_suites_are_chosen_by_name() -> None:
     suites = "Suite('a', 'true'), Suite('b', 'false')"
 
