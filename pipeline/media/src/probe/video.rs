@@ -60,7 +60,7 @@ pub fn check_dolby_vision(stream: &StreamHeader) -> Option<Warning> {
 /// Screen recorders leave the fourth byte of a Windows bitmap at 0, and lossless codecs such as
 /// HuffYUV keep it, so compositing could turn the whole video black. Players ignore it too.
 fn has_doubtful_alpha(stream: &StreamHeader, container: &str) -> bool {
-    container == "avi" && stream.pix_fmt == "bgra"
+    container == "avi" && matches!(stream.pix_fmt.as_str(), "bgra" | "gbrap")
 }
 
 /// Warns if transparency may be ignored.

@@ -61,9 +61,13 @@ async fn slow_transparent_pixels_become_black_in_any_format() {
 async fn slow_a_screen_recording_does_not_become_black() {
     let fixture = Fixture::new();
     let white = "color=s=128x64:d=0.2,format=gbrap,geq=r=255:g=255:b=255:a=0";
-    for codec in ["rawvideo", "huffyuv", "ffv1"] {
-        let clip =
-            fixture.make("clip.avi", &format!("-f lavfi -i {white} -c:v {codec} -pix_fmt bgra"));
+    for codec in [
+        "rawvideo -pix_fmt bgra",
+        "huffyuv -pix_fmt bgra",
+        "ffv1 -pix_fmt bgra",
+        "utvideo -pix_fmt gbrap",
+    ] {
+        let clip = fixture.make("clip.avi", &format!("-f lavfi -i {white} -c:v {codec}"));
 
         let result = fixture.transcode_unchunked(&clip, VIDEO).await;
         assert_stripes(&result.video(), [255; 4], codec);
