@@ -13,8 +13,9 @@ from common import CACHE, HERE
 
 PUBLISHED = HERE / "docs/reference/benchmarks.json"
 UNFINISHED = CACHE / "results.json"
-# A change to any other file does not make the results outdated.
-MEASURED_PATHS = [".", ":!docs", ":!*.md", ":!tests", ":!dev/bench"]
+CODE_PATHS = [".", ":!docs", ":!*.md"]
+# A commit that changes only other files does not make the results outdated.
+MEASURED_PATHS = [*CODE_PATHS, ":!tests", ":!dev/bench"]
 
 
 class Figure(NamedTuple):
@@ -54,6 +55,10 @@ class Results:
     def is_uncommitted(self) -> bool:
         return self.commit.endswith("-dirty")
 
+    def add(self, name: str, entries: list[dict[str, Any]]) -> None:
+        self.benchmarks[name] = entries
+        self.date = str(datetime.date.today())
+
     def save(self, path: Path = UNFINISHED) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(json.dumps(dataclasses.asdict(self), indent=1) + "\n")
@@ -66,11 +71,11 @@ def find_commit() -> str:
     """Returns the last commit that has changed what is measured."""
 
     def run_git(*arguments: str) -> str:
-        command = ["git", *arguments, "--", *MEASURED_PATHS]
-        return subprocess.check_output(command, cwd=HERE, text=True).strip()
+        return subprocess.check_output(["git", *arguments], cwd=HERE, text=True).strip()
 
-    commit = run_git("log", "--max-count=1", "--format=%h")
-    return f"{commit}-dirty" if run_git("status", "--porcelain") else commit
+    commit = run_git("log", "--max-count=1", "--format=%h", "--", *MEASURED_PATHS)
+    changes = run_git("status", "--porcelain", "--", *CODE_PATHS)
+    return f"{commit}-dirty" if changes else commit
 
 
 def describe_computer() -> str:
