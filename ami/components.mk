@@ -66,7 +66,7 @@ $C/java/spark.jar: CONTENTS = -C $C/spark-roles .
 $C/java/spark.jar: $C/spark-roles
 $C/java/zookeeper.jar: CONTENTS = -C $C/zookeeper-roles .
 $C/java/zookeeper.jar: $C/zookeeper-roles
-$(JAVA_JARS): $C/java/%.jar: $C/%
+$(JAVA_JARS): $C/java/%.jar: $C/% ami/components.mk
 	$(begin)
 	echo 'Class-Path: ' >$@.manifest
 	(cd $(@D); printf '  %s\n' $(LIBRARIES)) | awk '!seen[$$0]++' >>$@.manifest
