@@ -1,5 +1,5 @@
-// Takes docs/images/timeline-*.webp from the region that `make demo` has left running. Its newest
-// job is the one during which an instance was terminated.
+// Takes docs/images/timeline-*.webp from the region that `make demo` has left running. It shows
+// the newest job, so first delete any that came after the one during which an instance died.
 //
 //     eval "$(vpctl dev env)"
 //     node tests/screenshot-timeline.ts
