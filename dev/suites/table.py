@@ -74,7 +74,7 @@ MOTO = "build/components/moto"
 BUILD_RELEASE = "dev/setup/prerequisites test-release; tests/container/build"
 DEMO = "DEMO_REGION=test-all DEMO_KEEP=0 dev/demo/run"
 FIVE_FAULTS = "ffmpeg_crashes,vp_worker_hangs,driver_crash_loop,broker_stays_down,core_terminated"
-# With two workers, a sound one must take over the tasks of the faulty one.
+# With two workers, a healthy one must take over the tasks of the faulty one.
 NEMESIS = f"tests/nemesis/run --seed 1 --faults 5 --only {FIVE_FAULTS} --workers 2"
 # The run must fail, and because of the bug.
 NEMESIS_BUG = """{ ! tests/nemesis/run --seed 1 --faults 1 --only ffmpeg_crashes --workers 1 \
