@@ -208,7 +208,7 @@ impl fmt::Display for AlarmKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::BelowMinimum { healthy, min } => {
-                write!(f, "{healthy} slots are healthy, at least {min} are needed")
+                write!(f, "the number of healthy slots is {healthy}, below the minimum of {min}")
             }
             Self::NotServing { slot, node, others } => {
                 match (node, others) {
