@@ -71,15 +71,22 @@ pub fn render_to_fit(mut sections: Vec<Section>, screen: &Screen) -> String {
     text
 }
 
-/// Breaks a text at blanks into at most `max_lines` lines. `…` marks where text is missing.
-pub fn wrap(text: &str, width: usize, max_lines: usize) -> Vec<String> {
+/// Breaks a text at blanks and loses nothing, so a word beyond `width` has a line of its own.
+pub fn break_lines(text: &str, width: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for word in text.split_whitespace() {
         match lines.last_mut() {
             Some(line) if line.width() + 1 + word.width() <= width => *line += &format!(" {word}"),
-            _ => lines.push(super::units::shorten(word, width)),
+            _ => lines.push(word.to_owned()),
         }
     }
+    lines
+}
+
+/// Breaks a text at blanks into at most `max_lines` lines. `…` marks where text is missing.
+pub fn wrap(text: &str, width: usize, max_lines: usize) -> Vec<String> {
+    let mut lines: Vec<String> =
+        break_lines(text, width).iter().map(|line| super::units::shorten(line, width)).collect();
 
     let is_cut = lines.len() > max_lines;
     lines.truncate(max_lines);

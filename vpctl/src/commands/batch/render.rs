@@ -4,7 +4,7 @@ use vp_common::clock::moment;
 use vp_store::batches::{BatchState, ItemFailure, Status, VideoWarning};
 
 use crate::terminal::{Screen, Style};
-use crate::view::layout::{COLUMNS, wrap};
+use crate::view::layout::{COLUMNS, break_lines};
 use crate::view::table::{Cell, Table, render_fields};
 use crate::view::units::{format_cpu_time, format_duration, format_size};
 
@@ -143,7 +143,7 @@ fn render_reason(reason: &str) -> String {
     const INDENT: &str = "    ";
 
     let printable = reason.replace(char::is_control, " ");
-    let lines = wrap(&printable, COLUMNS - INDENT.len(), usize::MAX);
+    let lines = break_lines(&printable, COLUMNS - INDENT.len());
     lines.iter().map(|line| [INDENT, line, "\n"].concat()).collect()
 }
 
@@ -157,5 +157,12 @@ mod tests {
         let text = render_reason(&reason);
         assert!(text.lines().all(|line| line.starts_with("    ") && line.len() <= COLUMNS));
         assert!(text.split_whitespace().eq(reason.split_whitespace()), "{text}");
+    }
+
+    #[test]
+    fn an_address_that_is_wider_than_the_screen_stays_whole() {
+        let address = format!("s3://archive/{}talk.mp4", "2019/".repeat(COLUMNS));
+        let text = render_reason(&format!("cannot read {address}"));
+        assert_eq!(text, format!("    cannot read\n    {address}\n"));
     }
 }
