@@ -163,15 +163,25 @@ async fn greet_srt(address: &str) -> io::Result<()> {
     const INDUCTION: [u32; 12] = [4, 2, 1, 1500, 8192, 1, 1, 0, 0, 0, 0, 0];
     const MAGIC: [u8; 2] = [0x4a, 0x17];
     const MAGIC_OFFSET: usize = 22;
+    /// That of libsrt.
+    const REPEAT_INTERVAL: Duration = Duration::from_millis(250);
 
     let words = HANDSHAKE_HEADER.into_iter().chain(INDUCTION);
     let request: Vec<u8> = words.flat_map(u32::to_be_bytes).collect();
     let socket = UdpSocket::bind("0.0.0.0:0").await?;
     socket.connect(address).await?;
-    socket.send(&request).await?;
 
+    // A publisher repeats its request too, and live ingest relies on that: it drops the first one.
     let mut response = [0; 64];
-    socket.recv(&mut response).await?;
+    loop {
+        socket.send(&request).await?;
+        let receiving = tokio::time::timeout(REPEAT_INTERVAL, socket.recv(&mut response));
+        if let Ok(received) = receiving.await {
+            received?;
+            break;
+        }
+    }
+
     if !response[MAGIC_OFFSET..].starts_with(&MAGIC) {
         return Err(io::Error::other("the response is not SRT"));
     }
@@ -210,6 +220,22 @@ mod tests {
         let address = listener.local_addr().unwrap().to_string();
         tokio::spawn(async move { drop(listener.accept().await) });
         assert!(greet_rtmp(connect(&address).await.unwrap()).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn an_srt_server_may_answer_only_a_repeated_request() {
+        let server = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+        let address = server.local_addr().unwrap().to_string();
+        tokio::spawn(async move {
+            let mut handshake = [0; 64];
+            let (_, publisher) = server.recv_from(&mut handshake).await.unwrap();
+            server.connect(publisher).await.unwrap();
+
+            server.recv(&mut handshake).await.unwrap();
+            handshake[22..24].copy_from_slice(&[0x4a, 0x17]);
+            server.send(&handshake).await.unwrap();
+        });
+        probe(&address, greet_srt(&address)).await.unwrap();
     }
 
     #[tokio::test]
