@@ -8,14 +8,18 @@ use std::{
     os::unix::fs::PermissionsExt,
     path::Path,
     process::Command,
+    sync::{Arc, Mutex},
     time::Duration,
 };
 
+use axum::{Json, Router, routing::post};
+use futures::future::join_all;
 use serde::Deserialize;
 use serde_json::json;
 use tempfile::TempDir;
+use tokio::net::TcpListener;
 use vp_aws::{Endpoints, Session, s3::ObjectStore};
-use vp_localcloud::lambda::config::Config;
+use vp_localcloud::lambda::{config::Config, event::Created};
 use vp_testkit::{
     components,
     processes::alive,
@@ -137,6 +141,16 @@ async fn start_queues(directory: &Path) -> (Program, Vec<String>) {
     (program, urls.lines().map(str::to_owned).collect())
 }
 
+async fn connect_to_s3(host: Ipv4Addr) -> ObjectStore {
+    let endpoints = Endpoints {
+        region: Some("us-east-1".into()),
+        endpoint_url: None,
+        s3_endpoint_url: Some(format!("http://{host}:7070")),
+        credentials: Some((KEY.0.into(), KEY.1.into())),
+    };
+    ObjectStore::new(&Session::load(endpoints).await)
+}
+
 impl Fixture {
     async fn start() -> Self {
         let host = host();
@@ -172,7 +186,6 @@ impl Fixture {
             "targets": [],
         });
         fs::write(directory.path().join("deployed.json"), deployed.to_string()).unwrap();
-        let endpoint = format!("http://{host}:7070");
         let config = Config {
             address: format!("{host}:9001"),
             region: "us-east-1".into(),
@@ -187,13 +200,7 @@ impl Fixture {
         until("the service listens", || TcpStream::connect((host, 9001)).is_ok()).await;
         let options = ["--event-webhook-url", &format!("http://{host}:9001/events")];
         let s3 = s3::start((host, 7070).into(), directory.path(), &options).unwrap();
-        let endpoints = Endpoints {
-            region: Some("us-east-1".into()),
-            endpoint_url: None,
-            s3_endpoint_url: Some(endpoint),
-            credentials: Some((KEY.0.into(), KEY.1.into())),
-        };
-        let store = ObjectStore::new(&Session::load(endpoints).await);
+        let store = connect_to_s3(host).await;
         store.create_bucket("shell").await.unwrap();
         Self { service, _servers: [s3, control_api], store, directory }
     }
@@ -299,4 +306,51 @@ async fn slow_every_event_is_delivered_until_it_succeeds_also_after_the_service_
         assert_eq!(lambda.history(key), ["1", "2", "done"], "{key}");
     }
     assert_eq!(lambda.history("timeout"), after_timeout);
+}
+
+/// Serves a webhook, and returns its URL and the buckets and keys that its events have named.
+async fn start_webhook(host: Ipv4Addr) -> (String, Arc<Mutex<Vec<(String, String)>>>) {
+    let listener = TcpListener::bind((host, 0)).await.unwrap();
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+
+    let named = Arc::new(Mutex::new(Vec::new()));
+    let shared = named.clone();
+    let record = move |Json(body)| async move {
+        for Created { object, .. } in Created::from_webhook(&body, 0).unwrap() {
+            shared.lock().unwrap().push((object.bucket, object.key));
+        }
+    };
+    tokio::spawn(axum::serve(listener, Router::new().route("/", post(record))).into_future());
+    (url, named)
+}
+
+/// The sweep would make up for an event that names a wrong object, but only after many seconds.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the S3 server: run make test"]
+async fn the_events_of_concurrent_writes_name_their_own_objects() {
+    let host = vp_testkit::address(0, 3);
+    let directory = tempfile::tempdir().unwrap();
+    let (url, named) = start_webhook(host).await;
+    let options = ["--event-webhook-url", &url];
+    let _s3 = s3::start((host, 7070).into(), directory.path(), &options).unwrap();
+    let store = connect_to_s3(host).await;
+
+    let buckets = ["uploads", "results", "cluster", "backups"];
+    let keys: Vec<String> = (0..100).map(|number| format!("{number}.mp4")).collect();
+    let fill = async |bucket: &str| {
+        store.create_bucket(bucket).await.unwrap();
+        for key in &keys {
+            store.put(bucket, key, "video".into(), "video/mp4").await.unwrap();
+        }
+    };
+    join_all(buckets.map(|bucket| fill(bucket))).await;
+
+    let count = buckets.len() * keys.len();
+    until("every write has an event", || named.lock().unwrap().len() == count).await;
+    let named = named.lock().unwrap();
+    for bucket in buckets {
+        for key in &keys {
+            assert!(named.contains(&(bucket.into(), key.clone())), "no event names {bucket}/{key}");
+        }
+    }
 }
