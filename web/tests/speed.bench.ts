@@ -110,6 +110,10 @@ test("the web app in a browser", async (t) => {
     page.on("request", (request) => request.url().endsWith("video.m3u8") && reloads++);
     await assertWithin(t, 12_000, "four reloads", () => reloads >= 4);
   });
+
+  // Signing in has left the pointer where the video is now. Under the pointer, the player keeps its
+  // controls, and with them Chromium's spinner.
+  await page.mouse.move(0, 0);
   // The player still reloads two playlists a second.
   await testCpuUsage("while the player waits for a segment", 10);
 });
