@@ -1,4 +1,4 @@
-# An old copy does no harm, because each segment of a broadcast is written under a condition
+# An old copy overwrites nothing, because each segment of a broadcast is written under a condition
 # (docs/internals/live.md).
 summary: "live ingest: takes RTMP and SRT, and sends the bytes to Kafka"
 fencing: disposable

@@ -12,7 +12,7 @@ use vp_jobs::{Plan, Recipe, input, keys};
 use vp_kafka::Block;
 use vp_media::BadVideo;
 use vp_media::live::{self, ChunkBatch, Timeline};
-use vp_media::model::losses::Losses;
+use vp_media::model::losses::{Loss, Losses};
 use vp_store::web::streams::{StreamOptions, StreamPath};
 use vp_transcode::Failure;
 use vp_transcode::planning::BLOCK_BYTES;
@@ -33,6 +33,11 @@ pub struct Broadcast {
     timeline: Option<Timeline>,
     /// Kafka has the blocks of these segments, but S3 does not have their records yet.
     uncommitted: VecDeque<Segment>,
+    /// What [`Self::add_losses`] has got since the last commit. It must outlive a timeline that is
+    /// read again, and a broadcast that another process ends.
+    pub unreported: Losses,
+    /// Whether the timeline dates from before this process had anything to append.
+    may_be_stale: bool,
     next_block: u64,
     pub quota: QuotaWatch,
 }
@@ -85,6 +90,7 @@ impl Broadcast {
             let Some(stream) = StreamPath::from_plan(&plan) else { continue };
 
             let mut broadcast = Self::open(services, &stream, plan).await?;
+            broadcast.may_be_stale = true;
             if let Some(timeline) = &mut broadcast.timeline {
                 timeline.note_takeover();
             }
@@ -105,6 +111,8 @@ impl Broadcast {
             timeline: services.transcoder.read_timeline(&plan).await?,
             plan,
             uncommitted: VecDeque::new(),
+            unreported: Losses::default(),
+            may_be_stale: false,
             next_block: 0,
             quota: services.quota.watch(stream.clone()),
         })
@@ -128,11 +136,31 @@ impl Broadcast {
         Ok(is_closed || store.find(bucket, &keys::cancel(job)).await?.is_some())
     }
 
-    /// Adds to the losses that the next segment reports.
+    /// Adds to the losses that the next segment reports. Earlier segments must be committed.
     pub fn add_losses(&mut self, losses: &Losses) {
+        self.unreported.merge(losses);
         if let Some(timeline) = &mut self.timeline {
             timeline.add_losses(losses);
         }
+    }
+
+    /// Moves past the segments that the earlier process has stored since [`Self::find_open`], as it
+    /// does if it was only paused. Call it before appending. The broadcast may then have ended.
+    pub async fn catch_up(&mut self) -> anyhow::Result<()> {
+        if self.may_be_stale {
+            self.reread_timeline().await?;
+            self.may_be_stale = false;
+        }
+        Ok(())
+    }
+
+    async fn reread_timeline(&mut self) -> anyhow::Result<()> {
+        self.timeline = self.services.transcoder.read_timeline(&self.plan).await?;
+        if let Some(timeline) = &mut self.timeline {
+            timeline.note_takeover();
+            timeline.add_losses(&self.unreported);
+        }
+        Ok(())
     }
 
     /// Changes the timeline, and sends the resulting chunks to Kafka. The driver sees them only
@@ -182,23 +210,35 @@ impl Broadcast {
     }
 
     /// Writes the records of the segments that Kafka has. If another process has taken a segment's
-    /// number, this one drops its own segments and continues after those of the other.
+    /// number, this one counts its own segments as lost and continues after those of the other.
     pub async fn commit_segments(&mut self) -> anyhow::Result<()> {
-        let transcoder = &self.services.transcoder;
         while let Some(segment) = self.uncommitted.front() {
-            if transcoder.add_segment(&self.plan.job, segment).await? {
+            if self.services.transcoder.add_segment(&self.plan.job, segment).await? {
                 self.uncommitted.pop_front();
+                self.unreported = Losses::default();
                 continue;
             }
 
             tracing::warn!(job = %self.plan.job, "another live ingest has added a segment");
             // A process that was ending the broadcast leaves it to the one that has the publisher.
             if self.timeline.is_some() {
-                self.timeline = transcoder.read_timeline(&self.plan).await?;
+                let mut dropped = Losses::default();
+                dropped.add(Loss::FramesDuringTakeover, self.count_uncommitted_frames()?);
+                self.reread_timeline().await?;
+                self.add_losses(&dropped);
             }
             self.uncommitted.clear();
         }
         Ok(())
+    }
+
+    /// Counts the publisher's frames that have been appended, but are in no committed segment.
+    fn count_uncommitted_frames(&self) -> Result<u64, Failure> {
+        let mut frames = self.timeline.as_ref().map_or(0, Timeline::count_pending_frames);
+        for segment in &self.uncommitted {
+            frames += vp_transcode::live::require_chunk(segment)?.received_frames;
+        }
+        Ok(frames)
     }
 }
 
@@ -215,4 +255,100 @@ async fn load_recipe(services: &Services, name: &str) -> Result<(String, Recipe)
         vp_store::Error::S3(error) => Failure::Interrupted(error.to_string()),
         error => BadVideo(format!("Its recipe cannot be used: {error}.")).into(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use vp_kafka::Kafka;
+    use vp_media::live::{Arrival, Recording};
+    use vp_media::model::live_chunk::LiveChunk;
+    use vp_store::transcoder::create_transcoder;
+    use vp_transcode::live::build_segments;
+
+    use super::*;
+    use crate::access::tests::{BUCKET, Fixture, ID};
+
+    fn read_recording() -> Vec<u8> {
+        let path = vp_testkit::repository().join("pipeline/media/tests/snapshots/inputs/live.mp4");
+        fs::read(path).unwrap()
+    }
+
+    /// Returns one broadcast as two processes see it: the one that began it, and its successor.
+    async fn open_twice(fixture: &Fixture) -> (Broadcast, Broadcast) {
+        let store = &fixture.store;
+        let services = Rc::new(Services {
+            store: store.clone(),
+            results_bucket: BUCKET.to_owned(),
+            transcoder: create_transcoder(store.clone(), BUCKET.to_owned()),
+            kafka: Kafka::new(store.clone(), BUCKET.to_owned(), 1, String::new()),
+            streams: fixture.quota().streams,
+            quota: fixture.quota(),
+            recordings_directory: fixture.directory.path().to_owned(),
+        });
+        let stream = StreamPath::parse(&format!("ada/{ID}")).unwrap();
+        let options = services.streams.read(&stream).await.unwrap().unwrap().options;
+
+        let recording = read_recording();
+        let begin = Broadcast::begin(&services, &stream, &options, 0, &recording);
+        let old = Box::pin(begin).await.unwrap();
+        let (_, new) = Broadcast::find_open(&services).await.unwrap().remove(0);
+        (old, new)
+    }
+
+    /// Tries to commit one chunk without Kafka, and returns it. The time of the connection makes
+    /// the chunks of two processes differ.
+    async fn commit_recording(broadcast: &mut Broadcast, connected_unix_s: f64) -> LiveChunk {
+        let arrival = Arrival { connected_unix_s, completed_unix_s: connected_unix_s + 10.0 };
+        let timeline = broadcast.timeline.as_mut().unwrap();
+        let recording = Recording::parse(&read_recording()).unwrap();
+        let mut batch = timeline.append(recording, arrival).or(timeline.interrupt()).unwrap();
+
+        let segments = build_segments(&broadcast.plan, &batch, &[0]).unwrap();
+        broadcast.uncommitted.extend(segments);
+        broadcast.commit_segments().await.unwrap();
+        batch.chunks.remove(0)
+    }
+
+    fn one_takeover_with(loss: Loss, amount: u64) -> Losses {
+        let mut losses = Losses::default();
+        losses.add(Loss::IngestFailures, 1);
+        losses.add(loss, amount);
+        losses
+    }
+
+    #[tokio::test]
+    #[ignore = "needs ffmpeg and the S3 server: run make test"]
+    async fn a_successor_loses_nothing_to_segments_that_were_stored_before_its_first() {
+        let fixture = Fixture::start().await;
+        let (mut old, mut new) = Box::pin(open_twice(&fixture)).await;
+        commit_recording(&mut old, 100.0).await;
+
+        let mut lost_packets = Losses::default();
+        lost_packets.add(Loss::NetworkPackets, 3);
+        new.add_losses(&lost_packets);
+        new.catch_up().await.unwrap();
+        let chunk = commit_recording(&mut new, 200.0).await;
+
+        assert_eq!(chunk.totals.losses, one_takeover_with(Loss::NetworkPackets, 3));
+        let segments = fixture.store.list(BUCKET, &keys::segment(&new.plan.job, "")).await.unwrap();
+        assert_eq!(segments.len(), 2);
+    }
+
+    #[tokio::test]
+    #[ignore = "needs ffmpeg and the S3 server: run make test"]
+    async fn the_frames_of_each_segment_whose_number_was_taken_are_reported() {
+        let fixture = Fixture::start().await;
+        let (mut old, mut new) = Box::pin(open_twice(&fixture)).await;
+        for _ in 0..2 {
+            commit_recording(&mut old, 100.0).await;
+            commit_recording(&mut new, 200.0).await;
+        }
+
+        let chunk = commit_recording(&mut new, 200.0).await;
+        let expected = one_takeover_with(Loss::FramesDuringTakeover, 2 * chunk.received_frames);
+        assert_eq!(chunk.totals.losses, expected);
+        assert_eq!(new.unreported, Losses::default());
+    }
 }

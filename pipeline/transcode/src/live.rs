@@ -173,7 +173,11 @@ fn require_source(plan: &Plan) -> Result<&Source, Failure> {
     plan.spec.source.as_ref().ok_or_else(|| Failure::missing("the plan's source"))
 }
 
-pub(crate) fn require_chunk(segment: &Segment) -> Result<&LiveChunk, Failure> {
+/// Returns the chunk that a segment encodes.
+///
+/// # Errors
+/// The segment has another kind of task.
+pub fn require_chunk(segment: &Segment) -> Result<&LiveChunk, Failure> {
     match &segment.task.work {
         Work::Live { chunk, .. } => Ok(chunk),
         _ => Err(Failure::missing("the live task of a segment")),

@@ -160,10 +160,19 @@ impl Channel {
         let Some(broadcast) = &mut self.broadcast else { return Ok(()) };
         broadcast.commit_segments().await?;
         if broadcast.has_ended() {
-            self.broadcast = None;
+            self.remove_ended_broadcast();
             self.report(Event::BroadcastEnded).await?;
         }
         Ok(())
+    }
+
+    /// If another process has ended the broadcast, the next one reports this publisher's losses.
+    fn remove_ended_broadcast(&mut self) {
+        if let Some(broadcast) = self.broadcast.take()
+            && let Some(recorder) = self.recorders.front_mut()
+        {
+            recorder.losses.merge(&broadcast.unreported);
+        }
     }
 
     /// Returns the action's outcome if the state machine needs to know it.
@@ -258,6 +267,13 @@ impl Channel {
         let arrival = self.oldest_recorder()?.describe_arrival(file.completed_at);
 
         let broadcast = self.broadcast()?;
+        broadcast.catch_up().await?;
+        if broadcast.has_ended() {
+            // The file stays, and begins the next broadcast.
+            self.remove_ended_broadcast();
+            return Ok(Event::BroadcastEnded);
+        }
+
         if file.is_first_of_run {
             broadcast.extend(Timeline::interrupt).await?;
         }

@@ -148,6 +148,11 @@ impl Timeline {
         CLOCK.seconds(self.end_tick)
     }
 
+    /// Counts the frames that are in no chunk yet.
+    pub fn count_pending_frames(&self) -> u64 {
+        self.pending.len() as u64
+    }
+
     /// Counts what was lost before it reached the timeline. The next chunk records it.
     pub fn add_losses(&mut self, losses: &Losses) {
         self.totals.losses.merge(losses);

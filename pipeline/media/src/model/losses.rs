@@ -26,6 +26,8 @@ pub enum Loss {
     EndsAheadOfTime,
     Reconnects,
     IngestFailures,
+    /// Another process of live ingest had taken the number of their segment.
+    FramesDuringTakeover,
     UndecodedFrames,
     DamagedSegments,
     EmptySegments,
@@ -80,6 +82,9 @@ impl Loss {
             }
             Self::IngestFailures => {
                 format!("Live ingest was interrupted {times}. What was sent then is lost.")
+            }
+            Self::FramesDuringTakeover => {
+                format!("The recording lacks {frames} from the time when live ingest was moving.")
             }
             Self::UndecodedFrames => format!("{frames} could not be decoded."),
             Self::DamagedSegments => format!("Damaged packets were skipped in {segments}."),
