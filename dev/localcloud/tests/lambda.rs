@@ -343,7 +343,7 @@ async fn the_events_of_concurrent_writes_name_their_own_objects() {
             store.put(bucket, key, "video".into(), "video/mp4").await.unwrap();
         }
     };
-    join_all(buckets.map(|bucket| fill(bucket))).await;
+    join_all(buckets.map(fill)).await;
 
     let count = buckets.len() * keys.len();
     until("every write has an event", || named.lock().unwrap().len() == count).await;
