@@ -162,13 +162,13 @@ impl Control {
     async fn execute(&self, commands: Vec<Command>, obs: &Observations) -> bool {
         let mut accepted = false;
         for command in commands {
-            if let Command::NodeLost { node, .. } = &command {
+            if let Command::NodeLost { node, session, .. } = &command {
                 // Fences the session before the proposal, so that it is never acknowledged again.
                 // The commands before this one took time, so if the node was acknowledged
                 // meanwhile, it is not lost.
                 fail_point!("control::fence_session");
                 let last_ack_ms = obs.nodes.get(node).and_then(|observed| observed.last_ack_ms);
-                if !self.leader.sessions.fence(node, last_ack_ms) {
+                if !self.leader.sessions.fence(node, *session, last_ack_ms) {
                     info!(%node, "heartbeat received meanwhile, node kept");
                     continue;
                 }

@@ -33,8 +33,6 @@ struct Entry {
     last_heartbeat_ms: u64,
     last_ack_ms: Option<u64>,
     connected: bool,
-    /// Its loss is being proposed, so it is never acknowledged again.
-    fenced: bool,
     slots: BTreeMap<SlotId, v1::SlotObservation>,
     measures: Option<v1::NodeMeasures>,
     notice: Option<Notice>,
@@ -81,6 +79,9 @@ struct Inner {
     pause_detector: PauseDetector,
     streams: u64,
     entries: BTreeMap<NodeId, Entry>,
+    /// The sessions whose loss has been proposed, which are never acknowledged again. A node may be
+    /// here without an entry, because it has not reached this leader yet.
+    fenced: BTreeMap<NodeId, Session>,
     /// Nodes whose registration is being proposed, and since when. They send no heartbeats until
     /// their stream is open.
     registering_since_ms: BTreeMap<NodeId, u64>,
@@ -138,6 +139,7 @@ impl SessionTable {
         let now = self.now_ms();
         let mut inner = self.lock();
         inner.entries.clear();
+        inner.fenced.clear();
         inner.registering_since_ms.clear();
         inner.leading_since_ms = now;
     }
@@ -155,21 +157,22 @@ impl SessionTable {
         let mut inner = self.lock();
         inner.streams += 1;
         let stream = inner.streams;
-        if inner.entries.get(node).is_some_and(|entry| entry.fenced && entry.session == session) {
+        if inner.fenced.get(node) == Some(&session) {
             return None;
         }
         let (desired, receiver) = watch::channel(None);
         let (log_reads, requested) = mpsc::channel(LOG_READS);
         let old = inner.entries.remove(node);
+        // The lease from the old stream still runs, and `fence` must know that.
+        let last_ack_ms = old.as_ref().and_then(|old| old.last_ack_ms);
         let (slots, measures, notice) =
             old.map(|old| (old.slots, old.measures, old.notice)).unwrap_or_default();
         let entry = Entry {
             session,
             stream,
             last_heartbeat_ms: now,
-            last_ack_ms: None,
+            last_ack_ms,
             connected: true,
-            fenced: false,
             slots,
             measures,
             notice,
@@ -264,11 +267,13 @@ impl SessionTable {
     pub fn acknowledge(&self, node: &NodeId, stream: u64) -> bool {
         let now = self.now_ms();
         let mut inner = self.lock();
-        let Some(entry) =
-            inner.entries.get_mut(node).filter(|entry| entry.stream == stream && !entry.fenced)
-        else {
+        let fenced_session = inner.fenced.get(node).copied();
+        let Some(entry) = inner.entries.get_mut(node).filter(|entry| entry.stream == stream) else {
             return false;
         };
+        if fenced_session == Some(entry.session) {
+            return false;
+        }
         entry.last_ack_ms = Some(now);
         true
     }
@@ -276,13 +281,12 @@ impl SessionTable {
     /// Fences a session before its loss is proposed, so it is never acknowledged again. Returns
     /// false and does nothing if the session was acknowledged after `last_ack_ms`, the value that
     /// the decision was based on, because then its lease ends later.
-    pub fn fence(&self, node: &NodeId, last_ack_ms: Option<u64>) -> bool {
+    pub fn fence(&self, node: &NodeId, session: Session, last_ack_ms: Option<u64>) -> bool {
         let mut inner = self.lock();
-        let Some(entry) = inner.entries.get_mut(node) else { return true };
-        if entry.last_ack_ms != last_ack_ms {
+        if inner.entries.get(node).is_some_and(|entry| entry.last_ack_ms != last_ack_ms) {
             return false;
         }
-        entry.fenced = true;
+        inner.fenced.insert(node.clone(), session);
         true
     }
 

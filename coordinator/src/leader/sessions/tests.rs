@@ -73,11 +73,30 @@ fn a_fenced_session_is_never_acknowledged_again_but_a_new_one_may_start() {
     let table = SessionTable::default();
     let handle = table.open(&node(), Session(1)).unwrap();
     assert!(table.acknowledge(&node(), handle.stream));
-    assert!(table.fence(&node(), acknowledged(&table)));
+    assert!(table.fence(&node(), Session(1), acknowledged(&table)));
     assert!(!table.acknowledge(&node(), handle.stream));
     assert!(table.open(&node(), Session(1)).is_none());
     let again = table.open(&node(), Session(2)).unwrap();
     assert!(table.acknowledge(&node(), again.stream));
+}
+
+#[test]
+fn a_session_is_fenced_even_if_it_has_not_reached_this_leader() {
+    let table = SessionTable::default();
+    assert!(table.fence(&node(), Session(1), None));
+    assert!(table.open(&node(), Session(1)).is_none());
+
+    table.begin_term();
+    assert!(table.open(&node(), Session(1)).is_some(), "a new term decides again");
+}
+
+#[test]
+fn a_new_stream_does_not_hide_an_acknowledgement_from_the_fence() {
+    let table = SessionTable::default();
+    let handle = table.open(&node(), Session(1)).unwrap();
+    assert!(table.acknowledge(&node(), handle.stream));
+    table.open(&node(), Session(1)).unwrap();
+    assert!(!table.fence(&node(), Session(1), None));
 }
 
 #[test]
@@ -88,7 +107,7 @@ fn a_session_that_was_acknowledged_meanwhile_is_not_fenced() {
     let observed_ms = acknowledged(&table);
     now.store(6, Relaxed);
     assert!(table.acknowledge(&node(), handle.stream));
-    assert!(!table.fence(&node(), observed_ms));
+    assert!(!table.fence(&node(), Session(1), observed_ms));
     assert!(table.acknowledge(&node(), handle.stream), "the session continues");
 }
 
