@@ -174,8 +174,8 @@ async fn an_instance_that_a_resize_has_overtaken_does_not_become_a_node() {
     }
 }
 
-#[tokio::test]
-async fn a_zone_is_described_again_before_another_one_gets_its_surge() {
+/// A core group of size 2, with `i-1` in `z1` and `i-2` in `z2`. `i-2` leaves for maintenance.
+fn core_with_leaver() -> ClusterState {
     let mut state = state_with(&["i-1", "i-2"]);
     let spec = workers(false).spec.groups[&Group::Workers].clone();
     let zones = vec!["z1".into(), "z2".into()];
@@ -184,12 +184,16 @@ async fn a_zone_is_described_again_before_another_one_gets_its_surge() {
     let leaver = state.nodes.get_mut(&NodeId::from("i-2")).unwrap();
     leaver.zone = "z2".into();
     leaver.leaving = Some(Leave::Maintenance);
+    state
+}
 
+#[tokio::test]
+async fn a_zone_is_described_again_before_another_one_gets_its_surge() {
     // The first zone no longer needs its surge, but may launch an instance before it is told so.
     for (instances, calls) in
         [(&["i-1", "i-3"][..], "describe"), (&["i-1"], "describe, capacity 2 of 2")]
     {
-        let mut test = Test::start(state.clone()).await;
+        let mut test = Test::start(core_with_leaver()).await;
         *test.region.groups.lock().unwrap() =
             vec![describe("z1", 2, 2, &["i-1"]), describe("z2", 1, 2, &["i-2"])];
         assert_eq!(test.round(1000).await, "describe, capacity 1 of 2");
@@ -198,4 +202,20 @@ async fn a_zone_is_described_again_before_another_one_gets_its_surge() {
         assert_eq!(test.round(1200).await, calls);
         test.coordinator.stop().await;
     }
+}
+
+#[tokio::test]
+async fn a_booting_instance_keeps_the_surge_while_a_stale_description_may_omit_it() {
+    let mut test = Test::start(core_with_leaver()).await;
+    *test.region.groups.lock().unwrap() =
+        vec![describe("z1", 1, 2, &["i-1", "i-3"]), describe("z2", 1, 2, &["i-2"])];
+    assert_eq!(test.round(1000).await, "describe");
+
+    test.region.groups.lock().unwrap()[0] = describe("z1", 1, 2, &["i-1"]);
+    for (now_ms, calls) in
+        [(2000, "describe"), (30_000, "describe"), (31_000, "describe, capacity 2 of 2")]
+    {
+        assert_eq!(test.round(now_ms).await, calls, "at {now_ms} ms");
+    }
+    test.coordinator.stop().await;
 }

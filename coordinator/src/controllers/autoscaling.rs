@@ -27,6 +27,8 @@ const FIRST_PAUSE_MS: u64 = 1000;
 const LONGEST_PAUSE_MS: u64 = 8000;
 /// More calls wait for the next round, so that the groups are described in between.
 const CALLS_PER_ROUND: usize = 32;
+/// AWS's answers are only eventually consistent, and we assume that they lag by less than this.
+const LONGEST_LAG_MS: u64 = 30_000;
 
 type Observed = BTreeMap<String, ObservedAutoScalingGroup>;
 
@@ -43,6 +45,8 @@ pub struct LoopState {
     is_current: bool,
     /// Whether a group may have more instances than both its description and its capacity show.
     may_miss_launches: bool,
+    /// When AWS last listed each core instance, if that was within [`LONGEST_LAG_MS`].
+    listed_ms: BTreeMap<NodeId, u64>,
     /// When each launch template was read.
     template_ms: BTreeMap<String, u64>,
     /// The number of vCPUs of each instance type that has been looked up.
@@ -71,6 +75,26 @@ impl LoopState {
     fn is_paused(&self, name: &str) -> bool {
         let failure = self.failures.get(name);
         failure.is_some_and(|failure| self.described_ms < Some(failure.at_ms + failure.pause_ms))
+    }
+
+    /// Keeps the booting instances that a description omits, because it may be older than the one
+    /// before. Nothing else shows that they use the surge, so another zone would get it too.
+    fn keep_booting_instances(
+        &mut self,
+        state: &ClusterState,
+        before: Option<&ObservedAutoScalingGroup>,
+        observation: &mut ObservedAutoScalingGroup,
+        now_ms: u64,
+    ) {
+        self.listed_ms.retain(|_, listed_ms| now_ms.saturating_sub(*listed_ms) < LONGEST_LAG_MS);
+        self.listed_ms.extend(observation.instances.keys().map(|id| (id.clone(), now_ms)));
+
+        let Some(before) = before else { return };
+        for (id, instance) in before.active() {
+            if self.listed_ms.contains_key(id) && !state.nodes.contains_key(id) {
+                observation.instances.entry(id.clone()).or_insert_with(|| instance.clone());
+            }
+        }
     }
 }
 
@@ -146,8 +170,18 @@ impl AutoScalingController {
             Ok(descriptions) => {
                 for description in descriptions {
                     let Some(place) = places.get(&description.name) else { continue };
-                    let mut observation =
-                        translate(&description, place, before.get(&description.name));
+                    let previous = before.get(&description.name);
+                    let mut observation = translate(&description, place, previous);
+                    if observation.group == Group::Core {
+                        let now_ms = self.leader.sessions.now_ms();
+                        loop_state.keep_booting_instances(
+                            state,
+                            previous,
+                            &mut observation,
+                            now_ms,
+                        );
+                    }
+
                     let details = self
                         .add_details(state, &description.name, &mut observation, loop_state)
                         .await;
