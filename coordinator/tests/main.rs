@@ -16,4 +16,5 @@ mod nodes;
 mod raft;
 mod reads;
 mod region;
+mod sessions;
 mod volumes;

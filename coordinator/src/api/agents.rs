@@ -135,9 +135,8 @@ pub async fn open_session(
     };
     fail_point!("agents::registered");
     let Some(handle) = leader.sessions.open(&node, session) else {
-        return Err(Status::permission_denied(
-            "this session has been declared lost: the instance will be replaced",
-        ));
+        // The agent must try again soon, because the loss may never be committed.
+        return Err(Status::unavailable("the loss of this session is being proposed"));
     };
     let (outbox, answers) = mpsc::channel(OUTBOX + 1);
     let final_permit = Mutex::new(outbox.clone().try_reserve_owned().ok());
