@@ -140,6 +140,29 @@ async fn the_outcome_of_a_proposal_is_unknown_when_leadership_is_lost() {
 }
 
 #[tokio::test]
+async fn a_proposal_from_an_earlier_term_is_refused_by_a_member_that_leads_again() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut members = start_led(directory.path());
+    let leader = members[0].handle.clone();
+    let first_term = leader.status().term;
+    leader.step(heartbeat(2, 1, first_term + 1, 0));
+    run_once(&mut members[0], false);
+    while !leader.status().leads() {
+        run_once(&mut members[0], true);
+        deliver_all(&mut members);
+    }
+
+    let mut stale = pin!(leader.propose_in_term(Some(first_term), command(1, 10)));
+    let mut current = pin!(leader.propose_in_term(Some(leader.status().term), command(2, 10)));
+    assert!((&mut stale).now_or_never().is_none() && (&mut current).now_or_never().is_none());
+    run_once(&mut members[0], false);
+    deliver_all(&mut members);
+
+    assert!(matches!(stale.now_or_never(), Some(Err(RequestError::NotLeader))));
+    assert!(matches!(current.now_or_never(), Some(Ok(_))));
+}
+
+#[tokio::test]
 async fn only_a_message_of_the_leader_that_leaves_nothing_to_apply_renews_a_state() {
     let directory = tempfile::tempdir().unwrap();
     let members = start_led(directory.path());

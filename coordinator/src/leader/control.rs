@@ -121,7 +121,7 @@ impl Control {
     }
 
     async fn reconcile(&self, term: u64) {
-        if self.leader.state().spec.roles.is_empty() && !self.bootstrap().await {
+        if self.leader.state().spec.roles.is_empty() && !self.bootstrap(term).await {
             return;
         }
         let mut passes = 0;
@@ -143,8 +143,8 @@ impl Control {
             // that the plan was made for.
             fail_point!("control::plan");
             let commands = std::mem::take(&mut result.commands);
-            let is_done = commands.is_empty() || !self.execute(commands, &obs).await;
-            self.record_changes(&state, &obs, &result).await;
+            let is_done = commands.is_empty() || !self.execute(term, commands, &obs).await;
+            self.record_changes(term, &state, &obs, &result).await;
             if is_done || passes == MAX_PASSES {
                 // The state that the plan was made for is published, because a newer one does not
                 // fit these observations. A slot that was assigned since could start on a volume
@@ -159,7 +159,7 @@ impl Control {
     }
 
     /// Returns false if nothing was accepted, in which case another pass would find the same.
-    async fn execute(&self, commands: Vec<Command>, obs: &Observations) -> bool {
+    async fn execute(&self, term: u64, commands: Vec<Command>, obs: &Observations) -> bool {
         let mut accepted = false;
         for command in commands {
             if let Command::NodeLost { node, session, .. } = &command {
@@ -174,7 +174,7 @@ impl Control {
                 }
             }
             fail_point!("control::propose_plan");
-            accepted |= self.propose(command).await;
+            accepted |= self.propose(term, command).await;
         }
         accepted
     }
@@ -182,6 +182,7 @@ impl Control {
     /// Publishes this round's result, and records exits, recoveries and alarms as events.
     async fn record_changes(
         &self,
+        term: u64,
         state: &ClusterState,
         obs: &Observations,
         result: &ReconcileResult,
@@ -195,7 +196,7 @@ impl Control {
         self.record_brake_change(&previous.brake, &report.brake, obs).await;
         let exits = exits::new_exits(state, obs, &mut self.leader.external.lock().exit_limits);
         for command in exits {
-            self.propose(command).await;
+            self.propose(term, command).await;
         }
         let recovered = recovery_events::recovered_slots(
             state,
@@ -221,11 +222,11 @@ impl Control {
     }
 
     /// Applies the bootstrap spec, once in the cluster's life.
-    async fn bootstrap(&self) -> bool {
+    async fn bootstrap(&self, term: u64) -> bool {
         let roles = &self.leader.settings.roles;
         let data = &self.leader.settings.user_data;
         match catalogue::changed_spec(roles, &data.spec, &data.groups, &Spec::default()) {
-            Ok(spec) => self.propose(Command::SetSpec { spec }).await,
+            Ok(spec) => self.propose(term, Command::SetSpec { spec }).await,
             Err(error) => {
                 warn!(%error, "invalid bootstrap spec");
                 tokio::time::sleep(Duration::from_secs(5)).await;
@@ -257,8 +258,8 @@ impl Control {
         }
     }
 
-    async fn propose(&self, command: Command) -> bool {
-        match self.leader.propose(command.clone()).await {
+    async fn propose(&self, term: u64, command: Command) -> bool {
+        match self.leader.propose_in_term(term, command.clone()).await {
             Ok(_) => true,
             // The state has changed, so the next round plans again.
             Err(CommandError::Rejected(rejection)) => {

@@ -138,7 +138,13 @@ impl Leader {
     /// # Errors
     /// `apply` has rejected the command, this member does not lead, or the outcome is unknown.
     pub async fn propose(&self, command: Command) -> Result<u64, CommandError> {
-        self.propose_once(None, command).await
+        self.submit(None, None, command).await
+    }
+
+    /// Works like [`Leader::propose`], for a decision that rests on the observations of `term`. It
+    /// is refused in a later term, because another leader may have renewed leases in between.
+    pub async fn propose_in_term(&self, term: u64, command: Command) -> Result<u64, CommandError> {
+        self.submit(Some(term), None, command).await
     }
 
     /// Works like [`Leader::propose`], for a client that may repeat the request under the same id.
@@ -148,13 +154,22 @@ impl Leader {
         request: Option<String>,
         command: Command,
     ) -> Result<u64, CommandError> {
+        self.submit(None, request, command).await
+    }
+
+    async fn submit(
+        &self,
+        term: Option<u64>,
+        request: Option<String>,
+        command: Command,
+    ) -> Result<u64, CommandError> {
         command.check_rules(self.state().apply_version)?;
         let evicts = matches!(command, Command::NodeLost { .. });
         let bytes = serde_json::to_vec(&Entry { unix_ms: (self.unix_ms)(), request, command })
             .map_err(CommandError::Reply)?;
         fail_point!("leader::propose");
         let proposed = Instant::now();
-        let applied = self.raft.propose(bytes).await?;
+        let applied = self.raft.propose_in_term(term, bytes).await?;
         self.counters.proposals.observe(proposed.elapsed().as_secs_f64());
         fail_point!("leader::proposed");
         let answer: Answer = serde_json::from_slice(&applied.reply).map_err(CommandError::Reply)?;

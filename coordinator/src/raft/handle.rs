@@ -68,7 +68,7 @@ pub(super) type Reply<T> = oneshot::Sender<Result<T, RequestError>>;
     reason = "nearly every request is a Step: the queue is sized for it"
 )]
 pub(super) enum Request {
-    Propose(Vec<u8>, Reply<Applied>),
+    Propose { command: Vec<u8>, term: Option<u64>, reply: Reply<Applied> },
     Change(ConfChangeV2, Reply<Applied>),
     Group(oneshot::Sender<Group>),
     Read(Reply<u64>),
@@ -120,10 +120,21 @@ impl RaftHandle {
 
     /// Appends `command` and waits until it is applied here.
     pub async fn propose(&self, command: Vec<u8>) -> Result<Applied, RequestError> {
+        self.propose_in_term(None, command).await
+    }
+
+    /// Works like [`Self::propose`], but fails with [`RequestError::NotLeader`] if `term` is given
+    /// and this member leads in another one.
+    pub async fn propose_in_term(
+        &self,
+        term: Option<u64>,
+        command: Vec<u8>,
+    ) -> Result<Applied, RequestError> {
         if command.len() > MAX_COMMAND_BYTES {
             return Err(RequestError::TooLarge { bytes: command.len(), limit: MAX_COMMAND_BYTES });
         }
-        self.ask(|reply| Request::Propose(command, reply), RequestError::UnknownOutcome).await
+        let request = |reply| Request::Propose { command, term, reply };
+        self.ask(request, RequestError::UnknownOutcome).await
     }
 
     /// Appends a membership change and waits until it is applied here. Fails with

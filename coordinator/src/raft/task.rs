@@ -169,11 +169,15 @@ impl<S: Store, M: Machine, O: Outbox> Task<S, M, O> {
     }
 
     fn handle_request(&mut self, request: Request) -> bool {
+        let current_term = self.node.raw().raft.term;
         match request {
-            Request::Propose(_, reply) | Request::Change(_, reply) if !self.node.leads() => {
+            Request::Propose { reply, .. } | Request::Change(_, reply) if !self.node.leads() => {
                 let _ = reply.send(Err(RequestError::NotLeader));
             }
-            Request::Propose(command, reply) => {
+            Request::Propose { term: Some(term), reply, .. } if term != current_term => {
+                let _ = reply.send(Err(RequestError::NotLeader));
+            }
+            Request::Propose { command, reply, .. } => {
                 fail_point!("task::propose");
                 let proposed = self.node.propose(command);
                 self.track_proposal(proposed, reply);
