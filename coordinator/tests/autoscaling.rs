@@ -210,11 +210,11 @@ async fn a_booting_instance_keeps_the_surge_while_a_stale_description_may_omit_i
     *test.region.groups.lock().unwrap() =
         vec![describe("z1", 1, 2, &["i-1", "i-3"]), describe("z2", 1, 2, &["i-2"])];
     assert_eq!(test.round(1000).await, "describe");
+    assert_eq!(test.round(20_000).await, "describe");
 
+    // Only an answer from before its first listing can omit an instance that exists.
     test.region.groups.lock().unwrap()[0] = describe("z1", 1, 2, &["i-1"]);
-    for (now_ms, calls) in
-        [(2000, "describe"), (30_000, "describe"), (31_000, "describe, capacity 2 of 2")]
-    {
+    for (now_ms, calls) in [(30_000, "describe"), (31_000, "describe, capacity 2 of 2")] {
         assert_eq!(test.round(now_ms).await, calls, "at {now_ms} ms");
     }
     test.coordinator.stop().await;

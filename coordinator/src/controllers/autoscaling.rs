@@ -45,8 +45,8 @@ pub struct LoopState {
     is_current: bool,
     /// Whether a group may have more instances than both its description and its capacity show.
     may_miss_launches: bool,
-    /// When AWS last listed each core instance, if that was within [`LONGEST_LAG_MS`].
-    listed_ms: BTreeMap<NodeId, u64>,
+    /// When AWS first listed each core instance.
+    first_listed_ms: BTreeMap<NodeId, u64>,
     /// When each launch template was read.
     template_ms: BTreeMap<String, u64>,
     /// The number of vCPUs of each instance type that has been looked up.
@@ -77,8 +77,8 @@ impl LoopState {
         failure.is_some_and(|failure| self.described_ms < Some(failure.at_ms + failure.pause_ms))
     }
 
-    /// Keeps the booting instances that a description omits, because it may be older than the one
-    /// before. Nothing else shows that they use the surge, so another zone would get it too.
+    /// Notes new instances, and keeps those that a later description omits while they boot, because
+    /// it may be stale. Nothing else shows that they use the surge, so another zone would get it.
     fn keep_booting_instances(
         &mut self,
         state: &ClusterState,
@@ -86,12 +86,15 @@ impl LoopState {
         observation: &mut ObservedAutoScalingGroup,
         now_ms: u64,
     ) {
-        self.listed_ms.retain(|_, listed_ms| now_ms.saturating_sub(*listed_ms) < LONGEST_LAG_MS);
-        self.listed_ms.extend(observation.instances.keys().map(|id| (id.clone(), now_ms)));
+        for id in observation.instances.keys() {
+            self.first_listed_ms.entry(id.clone()).or_insert(now_ms);
+        }
 
         let Some(before) = before else { return };
         for (id, instance) in before.active() {
-            if self.listed_ms.contains_key(id) && !state.nodes.contains_key(id) {
+            let first_listed_ms = self.first_listed_ms.get(id);
+            let is_new = first_listed_ms.is_some_and(|first_ms| now_ms < first_ms + LONGEST_LAG_MS);
+            if is_new && !state.nodes.contains_key(id) {
                 observation.instances.entry(id.clone()).or_insert_with(|| instance.clone());
             }
         }
