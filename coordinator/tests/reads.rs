@@ -152,8 +152,8 @@ async fn a_proposal_from_an_earlier_term_is_refused_by_a_member_that_leads_again
         deliver_all(&mut members);
     }
 
-    let mut stale = pin!(leader.propose_in_term(Some(first_term), command(1, 10)));
-    let mut current = pin!(leader.propose_in_term(Some(leader.status().term), command(2, 10)));
+    let mut stale = pin!(leader.submit(Some(first_term), command(1, 10)));
+    let mut current = pin!(leader.submit(Some(leader.status().term), command(2, 10)));
     assert!((&mut stale).now_or_never().is_none() && (&mut current).now_or_never().is_none());
     run_once(&mut members[0], false);
     deliver_all(&mut members);

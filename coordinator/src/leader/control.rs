@@ -193,7 +193,7 @@ impl Control {
             alarms: update_alarms(&self.leader, state, obs, result),
         };
         let previous = self.report.send_replace(report.clone());
-        self.record_brake_change(&previous.brake, &report.brake, obs).await;
+        self.record_brake_change(term, &previous.brake, &report.brake, obs).await;
         let exits = exits::new_exits(state, obs, &mut self.leader.external.lock().exit_limits);
         for command in exits {
             self.propose(term, command).await;
@@ -235,27 +235,35 @@ impl Control {
         }
     }
 
-    async fn record_brake_change(&self, previous: &Brake, brake: &Brake, obs: &Observations) {
-        match (previous, brake) {
-            (Brake::On { group: before, .. }, Brake::On { group, .. }) if before == group => {}
+    async fn record_brake_change(
+        &self,
+        term: u64,
+        previous: &Brake,
+        brake: &Brake,
+        obs: &Observations,
+    ) {
+        let event = match (previous, brake) {
+            (Brake::On { group: before, .. }, Brake::On { group, .. }) if before == group => return,
             (_, Brake::On { group, silent, of, zones }) => {
                 let silent = *silent as u64;
                 let of = *of as u64;
                 let zones = zones.clone();
-                let event = EventKind::BrakeOn { group: *group, silent, of, zones };
-                self.leader.record_event(CLUSTER, event).await;
+                EventKind::BrakeOn { group: *group, silent, of, zones }
             }
-            (Brake::On { .. }, Brake::Off) => {
-                self.leader.record_event(CLUSTER, EventKind::BrakeOff).await
-            }
+            (Brake::On { .. }, Brake::Off) => EventKind::BrakeOff,
             // A previous leader may have engaged the brake.
             (Brake::Off, Brake::Off) => {
                 let recorded = failure_detector::find_recorded_brake(&self.leader.state());
-                if recorded.is_some() && failure_detector::knows_silent_nodes(obs) {
-                    self.leader.record_event(CLUSTER, EventKind::BrakeOff).await;
+                let has_ended = recorded.is_some() && failure_detector::knows_silent_nodes(obs);
+                if !has_ended {
+                    return;
                 }
+                EventKind::BrakeOff
             }
-        }
+        };
+
+        // The next leader decides by this event, so it must not be recorded in a later term.
+        self.propose(term, Command::RecordEvent { subject: CLUSTER.to_owned(), event }).await;
     }
 
     async fn propose(&self, term: u64, command: Command) -> bool {
@@ -267,7 +275,7 @@ impl Control {
                 false
             }
             Err(error) => {
-                warn!(%error, "proposal outcome unknown");
+                warn!(%error, "proposal not confirmed");
                 false
             }
         }

@@ -169,7 +169,7 @@ impl Leader {
             .map_err(CommandError::Reply)?;
         fail_point!("leader::propose");
         let proposed = Instant::now();
-        let applied = self.raft.propose_in_term(term, bytes).await?;
+        let applied = self.raft.submit(term, bytes).await?;
         self.counters.proposals.observe(proposed.elapsed().as_secs_f64());
         fail_point!("leader::proposed");
         let answer: Answer = serde_json::from_slice(&applied.reply).map_err(CommandError::Reply)?;

@@ -120,12 +120,12 @@ impl RaftHandle {
 
     /// Appends `command` and waits until it is applied here.
     pub async fn propose(&self, command: Vec<u8>) -> Result<Applied, RequestError> {
-        self.propose_in_term(None, command).await
+        self.submit(None, command).await
     }
 
     /// Works like [`Self::propose`], but fails with [`RequestError::NotLeader`] if `term` is given
     /// and this member leads in another one.
-    pub async fn propose_in_term(
+    pub async fn submit(
         &self,
         term: Option<u64>,
         command: Vec<u8>,
