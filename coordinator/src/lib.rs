@@ -24,7 +24,6 @@
 pub mod alarms;
 pub mod api;
 pub mod bootstrap;
-pub mod catalogue;
 pub mod controllers;
 pub mod daemon;
 pub mod leader;
@@ -33,3 +32,5 @@ pub mod raft;
 pub mod settings;
 pub mod state_machine;
 pub mod trust;
+
+pub use vp_catalogue as catalogue;

@@ -58,7 +58,7 @@ fn check_spec(roles: &Path, lease_ms: Option<u64>) -> anyhow::Result<()> {
     if let Some(reason) = lease_ms.and_then(settings::check_lease) {
         bail!("{reason}");
     }
-    Ok(catalogue::check(roles, &settings::spec(&text)?)?)
+    Ok(catalogue::check(&catalogue::read(roles)?, &settings::spec(&text)?)?)
 }
 
 /// Prints all causes in one line, because `vpctl dev up` shows the output unchanged.

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use vp_common::user_data::GroupFile;
 use vp_jobs::location::Location;
 
 use crate::settings::StackSettings;
@@ -17,7 +16,7 @@ const FIXED_SETTINGS: [&str; 3] = ["network", "lease_ms", "kubernetes"];
 pub struct Change {
     /// The name of the setting, such as `workers type`.
     pub what: String,
-    /// The current value, or `None` if the cluster is new.
+    /// The current value, or `None` if the cluster or the role is new.
     pub from: Option<String>,
     pub to: String,
 }
@@ -35,26 +34,16 @@ impl Change {
     pub fn replaces_instances(&self) -> bool {
         self.what.ends_with(" type") || self.what.ends_with(" image")
     }
+
+    /// Whether it concerns the size of a group or the slots of a role.
+    pub fn scales(&self) -> bool {
+        self.what.ends_with(" size") || self.what.ends_with(" slots")
+    }
 }
 
 /// Keeps the end of a key, because all keys of one type begin alike.
 fn abbreviate_ssh_key(key: &str) -> String {
     format!("…{}", key.get(key.len().saturating_sub(12)..).unwrap_or_default())
-}
-
-fn describe_size(group: &GroupFile) -> String {
-    let mut text = format!("{} to {}", group.min, group.max);
-    if group.spot {
-        text += ", spot";
-    }
-    let durations =
-        [("target_s", group.target_s), ("idle_s", group.idle_s), ("timeout_s", group.timeout_s)];
-    for (key, seconds) in durations {
-        if let Some(seconds) = seconds {
-            text += &format!(", {key} {seconds}");
-        }
-    }
-    text
 }
 
 fn describe_locations(locations: &[Location]) -> String {
@@ -63,7 +52,8 @@ fn describe_locations(locations: &[Location]) -> String {
 }
 
 impl StackSettings {
-    /// Lists the settings that differ from `current`, or all of them for a new cluster.
+    /// Lists the settings that differ from `current`, or all of them for a new cluster. The spec
+    /// is left out, because it must be compared with the leader's.
     pub fn diff(&self, current: Option<&Self>) -> Vec<Change> {
         let mut old_values: BTreeMap<_, _> = current.into_iter().flat_map(Self::describe).collect();
         self.describe()
@@ -79,21 +69,13 @@ impl StackSettings {
         for (name, launch) in &self.launches {
             settings.push((format!("{name} type"), launch.instance_type.clone()));
             settings.push((format!("{name} image"), launch.image.clone()));
-            if let Some(group) = self.spec.groups.get(*name) {
-                settings.push((format!("{name} size"), describe_size(group)));
-            }
         }
 
-        let or_default = |count: Option<u32>| count.map_or("default".into(), |n| n.to_string());
-        let zookeeper = self.spec.roles.get("zookeeper").copied().unwrap_or_default();
-        let min = or_default(zookeeper.min);
-        let pref = or_default(zookeeper.pref);
-        let max = or_default(zookeeper.max);
-
+        let is_spot = self.spec.groups.get("workers").is_some_and(|workers| workers.spot);
         let or_none = |value: &Option<String>| value.as_deref().unwrap_or("none").to_owned();
         let kms_keys = (!self.batch_kms_keys.is_empty()).then(|| self.batch_kms_keys.join(", "));
         let others = [
-            ("zookeeper", format!("min {min}, pref {pref}, max {max}")),
+            ("workers spot", is_spot.to_string()),
             ("kubernetes", self.spec.roles.contains_key("kubelet").to_string()),
             ("live", self.has_live().to_string()),
             ("lambdas", self.lambdas.clone()),

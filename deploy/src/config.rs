@@ -9,14 +9,15 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_saphyr::Spanned;
 use vp_aws::ec2::Launch;
-use vp_cluster::GroupSpec;
+use vp_catalogue::CatalogueError;
+use vp_cluster::{Group, GroupSpec, Rejection, SpecError};
 use vp_common::user_data::{Count, GroupFile, SpecFile};
 use vp_jobs::location::BatchAccess;
 
-use crate::batch_access;
 use crate::names::Names;
 use crate::settings::{GROUPS, Launches, default_roles};
 use crate::template::MAX_OPERATOR_NETWORKS;
+use crate::{batch_access, roles};
 
 /// A replacement in the zone of a volume can take minutes on AWS.
 const VOLUME_WAIT_MS: u64 = 600_000;
@@ -47,10 +48,14 @@ pub struct Config {
     groups: Groups,
     /// The smallest allowed ZooKeeper ensemble. It must not exceed the size of `core`.
     zookeeper_min_nodes: u32,
-    /// The preferred size of the ZooKeeper ensemble.
+    /// The preferred size of the ZooKeeper ensemble, which must be odd.
     zookeeper_pref_nodes: u32,
     /// The largest ensemble that `vpctl scale zookeeper` may ask for.
     zookeeper_max_nodes: u32,
+    /// Your own roles, and other counts for shipped ones, as in the [spec](spec.md), such as
+    /// `{status-page: {pref: 1}, kafka: {min: 3, pref: 5}}`.
+    #[schemars(with = "Option<serde_json::Value>", skip_serializing)]
+    roles: BTreeMap<String, Count>,
     /// A list of up to five CIDR blocks that may reach the web app and the APIs, such as
     /// `[192.0.2.7/32, 198.51.100.0/24]`. It must cover the public address of the computer that
     /// deploys, which is the default.
@@ -183,6 +188,7 @@ impl Default for Config {
             zookeeper_min_nodes: 3,
             zookeeper_pref_nodes: 3,
             zookeeper_max_nodes: 5,
+            roles: BTreeMap::new(),
             operators: None,
             certificate: None,
             alarm_email: None,
@@ -232,7 +238,6 @@ impl Config {
         }
     }
 
-    /// If two values contradict each other, the one that is not the default gets the blame.
     fn validate(&self) -> Result<(), InvalidValue> {
         Names::validate(&self.name).map_err(|advice| InvalidValue { key: "name", advice })?;
 
@@ -241,7 +246,7 @@ impl Config {
         require(is_region, "region", "write a region such as eu-west-1")?;
 
         self.validate_group_sizes()?;
-        self.validate_zookeeper()?;
+        self.validate_spec()?;
         self.validate_operators()?;
         self.validate_live_domain()?;
         self.validate_batch_access()?;
@@ -270,13 +275,7 @@ impl Config {
         require(core.min >= 3, core_key, "Kafka and ZooKeeper need at least 3 nodes")?;
         require(!core.spot, "groups.core.spot", "only workers can be spot instances")?;
 
-        let workers = self.workers();
-        let workers_key = match self.groups.workers.min {
-            Some(min) if min != MIN_WORKERS => "groups.workers.min",
-            _ => "groups.workers.max",
-        };
-        require(workers.min <= workers.max, workers_key, "min must not be above max")?;
-        require(workers.max > 0, "groups.workers.max", "max must be at least 1")
+        require(self.workers().max > 0, "groups.workers.max", "max must be at least 1")
     }
 
     fn validate_live_domain(&self) -> Result<(), InvalidValue> {
@@ -329,18 +328,47 @@ impl Config {
         Ok(())
     }
 
-    fn validate_zookeeper(&self) -> Result<(), InvalidValue> {
-        let min = self.zookeeper_min_nodes;
-        let pref = self.zookeeper_pref_nodes;
-        let max = self.zookeeper_max_nodes;
-        let has_own_pref = pref != Self::default().zookeeper_pref_nodes;
-        let blame = |bound| if has_own_pref { "zookeeper_pref_nodes" } else { bound };
+    /// Applies the leader's own rules, because a cluster whose spec it refuses would never start.
+    fn validate_spec(&self) -> Result<(), InvalidValue> {
+        require(self.zookeeper_min_nodes > 0, "zookeeper_min_nodes", "min must be at least 1")?;
+        let names_role = |name| self.roles.contains_key(name);
+        require(!names_role("zookeeper"), "roles", "set zookeeper_pref_nodes instead")?;
+        require(self.live || !names_role("live"), "roles", "the role live needs `live: true`")?;
 
-        require(min > 0, "zookeeper_min_nodes", "min must be at least 1")?;
-        require(min <= pref, blame("zookeeper_min_nodes"), "min must not be above pref")?;
-        require(pref <= max, blame("zookeeper_max_nodes"), "pref must not be above max")?;
-        let fits_core = min <= self.core().min;
-        require(fits_core, "zookeeper_min_nodes", "min must not be above the size of core")
+        let checked = roles::parse_catalogue()
+            .and_then(|catalogue| vp_catalogue::check(&catalogue, &self.spec()));
+        checked.map_err(|error| match error {
+            CatalogueError::Unusable(Rejection::BadSpec(error)) => {
+                InvalidValue { key: self.find_blamed_key(&error), advice: error.to_string() }
+            }
+            other => InvalidValue { key: "roles", advice: other.to_string() },
+        })
+    }
+
+    /// If two values contradict each other, the one that is not the default gets the blame.
+    fn find_blamed_key(&self, error: &SpecError) -> &'static str {
+        let has_own_pref = self.zookeeper_pref_nodes != Self::default().zookeeper_pref_nodes;
+        let Groups { core, workers, .. } = &self.groups;
+        match error {
+            SpecError::Bounds { role, min, pref, .. } if role.0 == "zookeeper" => {
+                let bound = if min > pref { "zookeeper_min_nodes" } else { "zookeeper_max_nodes" };
+                if has_own_pref { "zookeeper_pref_nodes" } else { bound }
+            }
+            SpecError::EvenVoters { role, .. } | SpecError::TooManySlots { role, .. }
+                if role.0 == "zookeeper" =>
+            {
+                "zookeeper_pref_nodes"
+            }
+            SpecError::CoreTooSmall { role, .. } if role.0 == "zookeeper" => "zookeeper_min_nodes",
+            SpecError::GroupBounds { group: Group::Core, .. } => "groups.core.max",
+            SpecError::GroupBounds { min, max, .. } if min > max => "groups.workers.min",
+            SpecError::GroupBounds { .. } => "groups.workers.max",
+            SpecError::GroupTimes(_) if core.target_s == Some(0) => "groups.core.target_s",
+            SpecError::GroupTimes(_) if core.timeout_s == Some(0) => "groups.core.timeout_s",
+            SpecError::GroupTimes(_) if workers.target_s == Some(0) => "groups.workers.target_s",
+            SpecError::GroupTimes(_) => "groups.workers.timeout_s",
+            _ => "roles",
+        }
     }
 
     /// Returns the first two bytes of all private addresses, or `None` if they are malformed.
@@ -390,6 +418,7 @@ impl Config {
             vp_common::parse_yaml(&default_roles(self.kubernetes, self.live)).unwrap_or_default();
         let groups = [("core", self.core()), ("workers", self.workers())];
         spec.groups = groups.map(|(name, group)| (name.to_owned(), group)).into();
+        spec.roles.extend(self.roles.clone());
 
         let zookeeper = Count {
             min: Some(self.zookeeper_min_nodes),
@@ -414,90 +443,4 @@ fn find_line(text: &str, key: &str) -> Option<u64> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_example_has_the_defaults() {
-        let example = Config::parse(include_str!("../config.example.yaml")).unwrap();
-        let empty = Config::parse("# nothing\n").unwrap();
-        assert_eq!(Config { groups: Groups::default(), ..example.clone() }, empty);
-        assert_eq!(example.spec(), empty.spec());
-        assert_eq!(example.instance_types(), empty.instance_types());
-        assert!(empty.spec().roles.contains_key("kubelet"));
-    }
-
-    #[test]
-    fn the_production_size_of_the_example_is_valid() {
-        let example = include_str!("../config.example.yaml");
-        let commented = example.lines().skip_while(|line| *line != "# groups:");
-        let lines: Vec<_> = commented.map_while(|line| line.strip_prefix("# ")).collect();
-
-        let workers = Config::parse(&lines.join("\n")).unwrap().workers();
-        assert!(workers.spot);
-        assert_eq!(workers.kind.unwrap(), "c6i.2xlarge,c7i.2xlarge,c5.2xlarge,m6i.2xlarge");
-    }
-
-    #[test]
-    fn a_kms_key_is_named_by_its_arn() {
-        let arn = "arn:aws:kms:us-east-1:123456789012:key/mrk-1234abcd";
-        let config = Config::parse(&format!("batch_kms_keys: [{arn}]")).unwrap();
-        assert_eq!(config.batch_kms_keys, [arn]);
-    }
-
-    #[test]
-    fn a_similar_key_or_value_does_not_get_the_blame() {
-        for text in [
-            "zookeeper_min_nodes: 3\nzookeeper_pref_nodes: 7 # wrong\nzookeeper_max_nodes: 5",
-            "zookeeper_min_nodes: 3\nzookeeper_pref_nodes: 2 # wrong",
-            "zookeeper_pref_nodes: 3\nzookeeper_max_nodes: 2 # wrong",
-            "zookeeper_pref_nodes: 3\nzookeeper_min_nodes: 4 # wrong",
-            "name: my-region\noperators:\nregion: Ireland # wrong",
-            "name: core\ngroups:\n  workers: {}\n  core:\n    min: 3\n    spot: true # wrong",
-            "groups:\n  core:\n    min: 3\n    max: 4 # wrong",
-            "groups:\n  core: {max: 3}\n  workers:\n    min: 0\n    max: 0 # wrong",
-            "groups:\n  core: {type: t3.large}\n  workers: {min: 3, max: 2} # wrong",
-        ] {
-            let line = 1 + text.lines().position(|line| line.ends_with("# wrong")).unwrap();
-            let error = Config::parse(text).unwrap_err();
-            assert!(error.starts_with(&format!("line {line}: ")), "{text}\n{error}");
-        }
-    }
-
-    #[test]
-    fn a_wrong_value_gets_its_line() {
-        for (line, advice) in [
-            ("regoin: eu-west-1", "regoin"),
-            ("region: Ireland", "such as eu-west-1"),
-            ("name: My Cluster", "lowercase"),
-            ("groups: {core: {type: {a: b}}}", "or a list"),
-            ("groups: {core: {min: 2}}", "at least 3"),
-            ("groups: {workers: {min: 3, max: 2}}", "above max"),
-            ("groups: {workers: {max: many}}", ""),
-            ("zookeeper_pref_nodes: 7", "above max"),
-            ("operators: 192.0.2.1/32", "sequence"),
-            ("operators: [192.0.2.1/32, 192.0.2.2]", "ADDRESS/BITS"),
-            ("operators: [192.0.2.1/24]", "write 192.0.2.0/24"),
-            ("operators: [192.0.2.1/32, 192.0.2.1/32]", "only once"),
-            ("alarm_email: a@example.org, b@example.org", "one address"),
-            ("{live: true, certificate: 'arn:aws:acm:a'}", "also set live_domain"),
-            ("live_domain: live.example.org", "needs a certificate"),
-            ("live_domain: rtmps://live.example.org", "only a host name"),
-            ("batch_sources: [archive]", "s3://BUCKET/PREFIX/"),
-            ("batch_sources: [a, b, c, d, e, f]", "at most 5"),
-            ("batch_sources: [s3://vp-cluster-1-us-east-1/trust]", "of your own"),
-            ("batch_destinations: [s3://site/*]", "without *"),
-            ("{batch_sources: [s3://site/in], batch_destinations: [s3://site]}", "overlaps"),
-            ("batch_kms_keys: [a, b, c, d, e, f]", "at most 5"),
-            ("batch_kms_keys: ['arn:aws:kms:us-east-1:123456789012:alias/a']", "not an alias"),
-            ("batch_kms_keys: ['arn:aws:kms:us-east-1:123456789012:key/*']", "key/ID"),
-            ("batch_kms_keys: ['arn:aws:kms:eu-west-1:123456789012:key/a']", "kms:us-east-1"),
-            ("operators: []", "1 to 5"),
-            ("operators: [a, b, c, d, e, f]", "1 to 5"),
-            ("iam_role: arn:aws:iam::1:role/LabRole", "not its ARN"),
-        ] {
-            let error = Config::parse(&format!("# name, core, region\n\n{line}\n")).unwrap_err();
-            assert!(error.starts_with("line 3") && error.contains(advice), "{line}: {error}");
-        }
-    }
-}
+mod tests;

@@ -1,21 +1,26 @@
-//! The memory that the shipped roles reserve. Their files are compiled in, because a deployment is
-//! planned before any coordinator can be asked.
+//! The roles of this release. Their files are compiled in, because a deployment is planned before
+//! any coordinator of the release can be asked.
 
+use std::path::Path;
+
+use vp_catalogue::{Catalogue, CatalogueError};
 use vp_common::role::Role;
 use vp_common::user_data::SpecFile;
 
-macro_rules! include_roles {
-    ($($name:literal)*) => {
-        &[$(($name, include_str!(concat!("../../roles/", $name, "/role.yaml")))),*]
-    };
-}
+/// The name and the `role.yaml` of each directory in `roles/`, as `build.rs` has listed them.
+const ROLES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/roles.rs"));
 
-/// The name and the `role.yaml` of each role that `config.yaml` can switch on.
-const ROLES: &[(&str, &str)] = include_roles! {
-    "containerd" "driver" "etcd" "flannel" "kafka" "kube-addons" "kube-apiserver"
-    "kube-controller-manager" "kube-proxy" "kube-scheduler" "kubelet" "live" "redis"
-    "spark-master" "spark-worker" "web" "zookeeper"
-};
+/// Returns the catalogue that the image of this release has.
+pub fn parse_catalogue() -> Result<Catalogue, CatalogueError> {
+    let mut catalogue = Catalogue::new();
+    for (name, text) in ROLES {
+        let path = Path::new("roles").join(name).join("role.yaml");
+        let role =
+            vp_common::parse_yaml(text).map_err(|reason| CatalogueError::Bad { path, reason })?;
+        catalogue.insert((*name).to_owned(), role);
+    }
+    Ok(catalogue)
+}
 
 fn find_role(name: &str) -> Option<Role> {
     let (_, text) = ROLES.iter().find(|(shipped, _)| *shipped == name)?;
@@ -43,9 +48,6 @@ mod tests {
     fn every_role_of_a_configuration_is_counted() {
         for (text, core_mib) in [("", 2600), ("live: true", 2800), ("kubernetes: false", 1870)] {
             let spec = Config::parse(text).unwrap().spec();
-            for name in spec.roles.keys() {
-                assert!(find_role(name).is_some(), "add {name} to ROLES");
-            }
             assert_eq!(GROUPS.map(|group| sum_role_memory_mib(&spec, group)), [0, core_mib, 1400]);
         }
     }

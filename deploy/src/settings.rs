@@ -85,7 +85,7 @@ pub struct StackSettings {
     pub launches: Launches,
     /// The prefix of the Lambdas' zips in the cluster bucket.
     pub lambdas: String,
-    /// The spec at the first start.
+    /// The spec at the first start. The one that runs is known only to the coordinators.
     pub spec: SpecFile,
     pub lease_ms: u64,
     /// The bytes of an upload up to this size travel through Kafka.
@@ -197,16 +197,6 @@ impl StackSettings {
         Self { launches, lambdas, spec, ..self.clone() }
     }
 
-    /// Returns the spec as `vpctl apply` takes it. A role cannot leave the spec while it has slots,
-    /// so live ingest is only scaled to zero when live streams are turned off.
-    pub fn spec_yaml(&self, runs_live: bool) -> Result<String, DeployError> {
-        let mut spec = self.spec.clone();
-        if runs_live && !self.has_live() {
-            spec.roles.entry("live".to_owned()).or_default().pref = Some(0);
-        }
-        serde_saphyr::to_string(&spec).map_err(|error| DeployError::unusable("spec", &error))
-    }
-
     /// Returns the fixed address of the coordinator in a zone. Zones are counted from 1.
     pub fn coordinator_address([first, second]: [u8; 2], zone: u8) -> Ipv4Addr {
         Ipv4Addr::new(first, second, zone, 10)
@@ -279,17 +269,10 @@ impl StackSettings {
             group,
         });
 
-        let core = names.core_groups().into_iter().zip(self.zones.clone());
-        let mut groups: Vec<_> = core
-            .map(|(name, zone)| AutoScalingGroup { name, group: Group::Core, zone: Some(zone) })
-            .collect();
-        let name = names.workers_group();
-        groups.push(AutoScalingGroup { name, group: Group::Workers, zone: None });
-
         let user_data = UserData {
             cluster: names.cluster.clone(),
             run: String::new(),
-            groups,
+            groups: list_auto_scaling_groups(names, &self.zones),
             coordinators: coordinators.collect(),
             coordinator: None,
             alarms: None,
@@ -306,6 +289,18 @@ impl StackSettings {
         serde_saphyr::to_string(&user_data)
             .map_err(|error| DeployError::unusable("user data", &error))
     }
+}
+
+/// Lists the Auto Scaling groups of the nodes: one in each zone for `core`, and one for `workers`.
+pub(crate) fn list_auto_scaling_groups(names: &Names, zones: &[String]) -> Vec<AutoScalingGroup> {
+    let core = names.core_groups().into_iter().zip(zones.iter().cloned());
+    let mut groups: Vec<_> = core
+        .map(|(name, zone)| AutoScalingGroup { name, group: Group::Core, zone: Some(zone) })
+        .collect();
+
+    let name = names.workers_group();
+    groups.push(AutoScalingGroup { name, group: Group::Workers, zone: None });
+    groups
 }
 
 /// Returns how many of `size` instances each zone gets. The first zones get the remainder.
@@ -349,18 +344,6 @@ mod tests {
             },
             batch_kms_keys: vec!["arn:aws:kms:eu-west-1:111111111111:key/a".into()],
             aws: vp_common::parse_yaml("region: eu-west-1").unwrap(),
-        }
-    }
-
-    #[test]
-    fn turning_live_streams_off_scales_ingest_to_zero() {
-        for (wants_live, runs_live, live_slots) in
-            [(false, false, None), (false, true, Some(0)), (true, true, Some(1))]
-        {
-            let spec = vp_common::parse_yaml(&default_roles(true, wants_live)).unwrap();
-            let yaml = StackSettings { spec, ..build_settings() }.spec_yaml(runs_live).unwrap();
-            let roles = vp_common::parse_yaml::<SpecFile>(&yaml).unwrap().roles;
-            assert_eq!(roles.get("live").and_then(|count| count.pref), live_slots);
         }
     }
 

@@ -97,9 +97,9 @@ pub(crate) fn are_dependencies_serving(
     })
 }
 
-/// Returns the health of one role, or `None` if there is no such role.
+/// Returns the health of one role, or `None` if there is no such role or it is being removed.
 pub fn service(state: &ClusterState, obs: &Observations, role: &RoleName) -> Option<Service> {
-    let spec = state.spec.roles.get(role)?;
+    let spec = state.spec.roles.get(role).filter(|spec| !spec.removed)?;
     let healthy = state.slots_of(role).filter(|(id, slot)| is_healthy(obs, id, slot)).count();
     let wanted = match state.spec.groups.get(&spec.group) {
         // A worker that boots or leaves is normal. Only too few or failed ones are not.

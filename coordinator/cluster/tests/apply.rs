@@ -44,9 +44,7 @@ fn unusable_specs_are_refused() {
         changed
     };
     let mut without_evictions = spec();
-    let mut without_vault = spec();
     without_evictions.policy.max_evictions_per_minute = 0;
-    without_vault.roles.remove(&"vault".into());
     let mut s = Fixture::healthy();
     for (spec, reason) in [
         (with("zookeeper", |role| role.pref = 4), "EvenVoters"),
@@ -59,7 +57,6 @@ fn unusable_specs_are_refused() {
         // Half of ZooKeeper's ids stay free for replacements.
         (with("zookeeper", |role| (role.pref, role.max) = (129, 255)), "TooManySlots"),
         (without_evictions, "NoEvictions"),
-        (without_vault, "RoleHasSlots"),
     ] {
         s.refuses(Command::SetSpec { spec }, &format!("BadSpec({reason}"));
     }

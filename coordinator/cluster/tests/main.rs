@@ -26,6 +26,7 @@ mod moves;
 mod planner;
 mod rebuilds;
 mod recovery_events;
+mod removed_roles;
 mod requests;
 mod scaling;
 mod silent_workers;

@@ -134,7 +134,11 @@ pub fn apply(
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
     let counted = spec.roles.iter().filter(|(_, role)| !role.per_node);
     let wanted: Vec<String> = counted.map(|(name, role)| format!("{} {name}", role.pref)).collect();
-    let note = format!("replicas set: {}; see 'vpctl plan'", wanted.join(", "));
+    let mut note = format!("replicas set: {}", wanted.join(", "));
+    for removed in current.roles.keys().filter(|name| !spec.roles.contains_key(name)) {
+        note += &format!("; removing {removed}");
+    }
+    note += "; see 'vpctl plan'";
     Ok(Mutation::new(request.request_id.clone(), Command::SetSpec { spec }, note))
 }
 

@@ -42,6 +42,8 @@ impl ZooKeeperController {
             tokio::time::sleep(INTERVAL).await;
             let state = self.leader.state();
             let Some(role) = founded_ensemble(&state).filter(|_| self.leader.leads()) else {
+                // What was read from a removed ensemble must not be taken for that of a new one.
+                self.clear_observations();
                 connected = None;
                 continue;
             };

@@ -153,6 +153,7 @@ mod tests {
             memory_mib: 10,
             group: Group::Core,
             per_node: false,
+            removed: false,
         };
         let roles = [
             ("zookeeper".into(), role(Fencing::Quorum, Membership::ZooKeeper, true)),

@@ -7,6 +7,7 @@ pub mod finalize;
 mod plan;
 pub mod rotation;
 mod sizing;
+mod spec;
 pub mod up;
 
 pub use cloud::Cloud;

@@ -10,6 +10,7 @@ use vp_common::user_data::Aws;
 
 use super::cloud::Cloud;
 use super::sizing::{Sizing, check_live_workers, check_spot_change};
+use super::spec::SpecPlan;
 use crate::changes::Change;
 use crate::cost::{Usage, find_hourly_price};
 use crate::error::DeployError;
@@ -70,6 +71,13 @@ impl Plan {
             changes.push(Change::new("template", Some("another version's"), "this version's"));
         }
 
+        let recovery = match current {
+            Some(_) => deployment.plan_recovery().await?,
+            None => Recovery::default(),
+        };
+        let spec = SpecPlan::build(cloud, &settings, current.as_ref(), &recovery).await?;
+        changes.extend(spec.changes);
+
         let at_rest = Usage::estimate(config, vcpus, config.workers().min);
         let working = Usage::estimate(config, vcpus, config.workers().min.max(1));
         let largest = Usage::estimate(config, vcpus, config.workers().max);
@@ -81,15 +89,11 @@ impl Plan {
             check_prices(&settings),
             check_live_workers(config),
             current.as_ref().and_then(|current| check_spot_change(&current.spec, &settings.spec)),
+            spec.warning,
             upgrade_warning,
             remind_of_rotation(deployment.read_rotation().await?),
         ];
         let warnings = warnings.into_iter().flatten().collect();
-
-        let recovery = match current {
-            Some(_) => deployment.plan_recovery().await?,
-            None => Recovery::default(),
-        };
 
         let Names { cluster, account, region } = &deployment.names;
         let title = format!("{cluster} in {region}, account {account}");

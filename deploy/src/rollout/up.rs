@@ -5,17 +5,18 @@
 //! ```
 //!
 //! That way new instances have the permissions they need, and old coordinators never get a new
-//! spec.
+//! spec. The new ones get it even if `config.yaml` is unchanged, because they complete it with the
+//! definitions of the roles in their image.
 
 use std::time::Duration;
 
-use vp_proto::v1::{ApplyRequest, ResizePhase, ResizeRequest};
+use vp_proto::v1::{ResizePhase, ResizeRequest};
 
 use super::cloud::Cloud;
-use super::contact;
 use super::plan::Plan;
+use super::{contact, spec};
 use crate::cluster::startup::{Startup, wait_for_health};
-use crate::cluster::{Client, Cluster, new_request_id, resize};
+use crate::cluster::{Cluster, resize};
 use crate::deployment::Deployment;
 use crate::error::DeployError;
 use crate::recovery::Recovery;
@@ -105,6 +106,8 @@ async fn roll_out(
             .await
     };
 
+    let is_running = plan.current.is_some();
+
     // The first update holds back what a running cluster must get in order.
     let target = plan.settings;
     let interim = match plan.current {
@@ -119,17 +122,14 @@ async fn roll_out(
 
     // Pending changes do not wait for health, because they may be what repairs the cluster. A
     // restored cluster only needs time, though.
-    let has_pending_changes = interim != target;
+    let has_pending_changes = interim != target || (is_running && !plan.changes.is_empty());
     if !has_pending_changes || plan.recovery.restore.is_some() {
         wait_until_healthy(cloud, &cluster, timeout).await?;
     }
 
     resize_groups(cloud, &cluster, &interim, &target).await?;
-    if interim.spec != target.spec {
-        let services = cluster.status().await?.services;
-        let yaml = target.spec_yaml(services.iter().any(|service| service.role == "live"))?;
-        let request = ApplyRequest { yaml, request_id: new_request_id() };
-        cluster.call_leader("apply", Client::apply, request).await?;
+    if is_running {
+        spec::apply(cloud, &cluster, &target, &plan.changes).await?;
     }
     if has_pending_changes {
         apply("lambdas", &target).await?;

@@ -347,6 +347,7 @@ pub fn role(pref: u32, fencing: Fencing, membership: Membership, volume: bool) -
         memory_mib: 200,
         group: Group::Core,
         per_node: false,
+        removed: false,
     }
 }
 

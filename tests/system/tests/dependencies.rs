@@ -10,10 +10,11 @@ const ALLOWED: &str = "
     vp-proto:
     vp-common:
     vp-pki: vp-common
+    vp-catalogue: vp-cluster vp-common
     vp-aws: vp-cluster vp-common
     vp-log-shipper: vp-common
     vp-agent: vp-common vp-log-shipper vp-pki vp-proto
-    vp-coordinator: vp-aws vp-cluster vp-common vp-log-shipper vp-pki vp-proto
+    vp-coordinator: vp-aws vp-catalogue vp-cluster vp-common vp-log-shipper vp-pki vp-proto
     vp-media:
     vp-jobs: vp-media
     vp-sandbox: vp-common
@@ -26,7 +27,7 @@ const ALLOWED: &str = "
     vp-live: vp-aws vp-common vp-jobs vp-kafka vp-media vp-receiver vp-sandbox vp-store vp-transcode
     vp-trace: vp-aws vp-cluster vp-jobs vp-store
     vp-publish: vp-aws vp-common vp-jobs vp-store vp-trace
-    vp-deploy: vp-aws vp-cluster vp-common vp-jobs vp-pki vp-proto vp-store
+    vp-deploy: vp-aws vp-catalogue vp-cluster vp-common vp-jobs vp-pki vp-proto vp-store
     vp-localcloud: vp-aws vp-common vp-deploy vp-jobs vp-pki vp-sandbox vp-store
     vp-docs: vp-deploy vp-jobs vp-media vp-transcode vpctl
     vpctl: vp-aws vp-cluster vp-common vp-deploy vp-jobs vp-localcloud vp-log-shipper vp-media \

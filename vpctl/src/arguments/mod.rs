@@ -195,7 +195,7 @@ pub enum Command {
     Scale(ScaleArguments),
     /// Change a group's instance type or image; replaces one instance at a time
     Resize(ResizeArguments),
-    /// Apply a cluster spec
+    /// Apply a cluster spec; the roles that it omits are removed
     Apply {
         /// The spec (YAML), as for `vpctl dev up --spec`
         #[arg(short, long, value_name = "FILE")]

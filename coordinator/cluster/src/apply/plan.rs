@@ -208,8 +208,22 @@ fn remove(state: &mut ClusterState, slot: &SlotId, events: &mut Events) -> Resul
         return Err(Rejection::SlotWanted { slot: slot.clone() });
     }
     state.slots.remove(slot);
+    forget_removed_roles(state);
     events.record(slot, EventKind::SlotRemoved { volume, zone });
     Ok(())
+}
+
+/// Forgets the removed roles that have no slot left. Their ensembles go too, so that a role that is
+/// added again founds a new one instead of waiting for the old members.
+pub(super) fn forget_removed_roles(state: &mut ClusterState) {
+    let roles = state.spec.roles.iter();
+    let gone = roles.filter(|(name, role)| role.removed && state.slots_of(name).next().is_none());
+    let gone: Vec<RoleName> = gone.map(|(name, _)| name.clone()).collect();
+
+    for name in gone {
+        state.spec.roles.remove(&name);
+        state.ensembles.remove(&name);
+    }
 }
 
 /// Whether `proof` is true and enough to take a slot of this role from `holder`.

@@ -1,8 +1,13 @@
 //! Commands that change the spec. The whole spec is checked, then missing slots are created.
+//!
+//! A role that a new spec omits is marked as removed, and forgotten with its last slot.
 
 use std::collections::BTreeSet;
 
-use super::{events::Events, plan::LAST_MEMBER_ID};
+use super::{
+    events::Events,
+    plan::{LAST_MEMBER_ID, forget_removed_roles},
+};
 use crate::model::{
     CLUSTER, ClusterState, EventKind, Fencing, Group, GroupSpec, Lifecycle, Membership, Rejection,
     RoleName, RoleSpec, Slot, SlotId, Spec, SpecError,
@@ -21,16 +26,17 @@ pub fn set(state: &mut ClusterState, spec: &Spec, events: &mut Events) -> Result
     Ok(())
 }
 
-pub(super) fn replace(state: &mut ClusterState, spec: Spec) -> Result<(), SpecError> {
+pub(super) fn replace(state: &mut ClusterState, mut spec: Spec) -> Result<(), SpecError> {
+    // A copy of the current spec contains the removed roles, but the rules are for wanted ones.
+    spec.roles.retain(|_, role| !role.removed);
+
     if spec.policy.max_evictions_per_minute == 0 {
         return Err(SpecError::NoEvictions);
     }
     for (name, role) in &spec.roles {
+        check_removals(state, &spec, name, role)?;
         check_role(&spec, name, role)?;
         check_fixed_fields(state, name, role)?;
-    }
-    if let Some(orphan) = state.slots.keys().find(|slot| !spec.roles.contains_key(&slot.role)) {
-        return Err(SpecError::RoleHasSlots(orphan.role.clone()));
     }
     for (group, old) in &state.spec.groups {
         if spec.groups.get(group).is_none_or(|new| new.instance_type != old.instance_type) {
@@ -43,8 +49,34 @@ pub(super) fn replace(state: &mut ClusterState, spec: Spec) -> Result<(), SpecEr
     for (group, size) in groups.map(size).collect::<Result<Vec<_>, SpecError>>()? {
         state.groups.entry(group).or_default().size = size;
     }
-    state.spec = spec;
+
+    for (name, old) in std::mem::replace(&mut state.spec, spec).roles {
+        let removed = RoleSpec { min: 0, pref: 0, max: 0, after: Vec::new(), removed: true, ..old };
+        state.spec.roles.entry(name).or_insert(removed);
+    }
+    forget_removed_roles(state);
     create_slots(state);
+    Ok(())
+}
+
+/// A role must not lose one that it needs. Nor may it return while it is being removed, because its
+/// quorum may already have lost the members that would admit new ones.
+fn check_removals(
+    state: &ClusterState,
+    spec: &Spec,
+    name: &RoleName,
+    role: &RoleSpec,
+) -> Result<(), SpecError> {
+    let current = &state.spec.roles;
+    if current.get(name).is_some_and(|current| current.removed) {
+        return Err(SpecError::RoleBeingRemoved(name.clone()));
+    }
+
+    for needed in &role.after {
+        if current.contains_key(needed) && !spec.roles.contains_key(needed) {
+            return Err(SpecError::RoleNeeded { role: name.clone(), needed: needed.clone() });
+        }
+    }
     Ok(())
 }
 
@@ -112,7 +144,7 @@ pub fn scale(
     pref: u32,
     events: &mut Events,
 ) -> Result<(), Rejection> {
-    let Some(role) = state.spec.roles.get(name) else {
+    let Some(role) = state.spec.roles.get(name).filter(|role| !role.removed) else {
         return Err(SpecError::NoSuchRole(name.clone()).into());
     };
     if role.per_node {
@@ -131,7 +163,7 @@ pub fn scale(
 
 pub(super) fn create_slots(state: &mut ClusterState) {
     let mut missing = Vec::new();
-    for (name, role) in &state.spec.roles {
+    for (name, role) in state.spec.roles.iter().filter(|(_, role)| !role.removed) {
         let id = |index| SlotId { role: name.clone(), index };
         let free = (1..).map(id).filter(|id| !state.slots.contains_key(id));
         if !role.per_node {

@@ -99,8 +99,9 @@ fn plan_evacuation(state: &ClusterState, obs: &Observations) -> Option<Result<Re
     Some(Ok(Reassignment { partitions: moves, throttle_bytes_per_s: THROTTLE_BYTES_PER_S }))
 }
 
+/// The brokers of a removed role do not count, because they all stop with their partitions.
 fn is_broker(state: &ClusterState, id: &SlotId) -> bool {
-    state.has_membership(id, Membership::Kafka)
+    state.has_membership(id, Membership::Kafka) && !state.is_role_removed(id)
 }
 
 struct Leaving<'a> {

@@ -183,8 +183,10 @@ pub enum SpecError {
     NoEvictions,
     #[error("it has no role {0}: see 'vpctl roles'")]
     NoSuchRole(RoleName),
-    #[error("{0} still has slots and cannot be removed")]
-    RoleHasSlots(RoleName),
+    #[error("{needed} cannot be removed, because {role} needs it: keep it, or remove both")]
+    RoleNeeded { role: RoleName, needed: RoleName },
+    #[error("{0} is being removed: add it again once 'vpctl status' shows none of its slots")]
+    RoleBeingRemoved(RoleName),
     #[error("{role} has {pref} slots already")]
     Unchanged { role: RoleName, pref: u32 },
     #[error("{role}: min {min} <= pref {pref} <= max {max} does not hold")]

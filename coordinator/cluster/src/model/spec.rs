@@ -66,6 +66,10 @@ pub struct RoleSpec {
     pub group: Group,
     /// It has one slot on each ready node of its group. `min`, `pref` and `max` are 0.
     pub per_node: bool,
+    /// The operator has removed the role, which stays in the spec until its last slot is gone.
+    /// `min`, `pref` and `max` are 0.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub removed: bool,
 }
 
 impl RoleSpec {

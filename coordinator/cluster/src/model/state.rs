@@ -238,7 +238,7 @@ impl ClusterState {
 
     /// Returns the number of slots that a role should have now.
     pub fn wanted(&self, name: &RoleName) -> u32 {
-        let Some(role) = self.spec.roles.get(name) else { return 0 };
+        let Some(role) = self.spec.roles.get(name).filter(|role| !role.removed) else { return 0 };
         if role.per_node {
             let ready =
                 self.nodes_of(role.group).filter(|(_, node)| node.lifecycle == Lifecycle::Ready);
@@ -247,10 +247,16 @@ impl ClusterState {
         self.groups.get(&role.group).map_or(role.pref, |group| role.slots_on(group.size))
     }
 
+    /// Whether the operator has removed the slot's role, so that no quorum needs the slot.
+    pub fn is_role_removed(&self, id: &SlotId) -> bool {
+        self.role(id).is_some_and(|role| role.removed)
+    }
+
     /// Whether the slot is to be removed: fewer slots of its role are wanted, or it belongs to a
     /// node that is not ready.
     pub fn is_surplus(&self, id: &SlotId) -> bool {
         match self.slots.get(id).and_then(|slot| slot.node.as_ref()) {
+            _ if self.is_role_removed(id) => true,
             Some(own) => self.nodes.get(own).is_none_or(|own| own.lifecycle != Lifecycle::Ready),
             None => self.role(id).is_some() && id.index > self.wanted(&id.role),
         }

@@ -240,6 +240,11 @@ impl<'a> ReleasePlanner<'a, '_> {
 
     /// Releases a surplus slot when its own quorum does not need it any more.
     fn release_surplus(&mut self, id: &'a SlotId, slot: &'a Slot) {
+        if self.state.is_role_removed(id) {
+            self.releases.push(id);
+            return;
+        }
+
         let blocker = match &slot.node {
             Some(node) => self.find_dependent(node).map(|name| GateReason::NodeInUse { name }),
             None => scale_in_blocker(self.state, self.obs, id, slot),
@@ -383,7 +388,7 @@ pub(super) fn scale_in_blocker(
     id: &SlotId,
     slot: &Slot,
 ) -> Option<GateReason> {
-    let role = state.role(id)?;
+    let role = state.role(id).filter(|role| !role.removed)?;
     match role.membership {
         Membership::None => None,
         _ if slot.member_id == 0 => None,

@@ -80,6 +80,8 @@ fn with_machines_the_container_runs_the_whole_life_of_a_cluster_in_a_strict_regi
         }
         Ok(())
     });
+    // Otherwise the next `up` would undo the last `vpctl scale`.
+    operator.configure("workers: {idle_s: 30, min: 1, max: 1}");
     let volumes = region.volumes().unwrap();
 
     run_step(region, "a new image replaces all instances", || {

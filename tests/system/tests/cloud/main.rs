@@ -8,6 +8,7 @@ mod container;
 mod restore;
 mod rotation;
 mod sizes;
+mod spec;
 mod stack;
 mod upgrade;
 mod verify;

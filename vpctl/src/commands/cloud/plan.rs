@@ -24,6 +24,10 @@ pub fn render(plan: &Plan, screen: &Screen) -> String {
     if plan.current.is_some() && plan.changes.iter().any(Change::replaces_instances) {
         text += "\nInstances are replaced one at a time. This also undoes `vpctl resize`.\n";
     }
+    if plan.current.is_some() && plan.changes.iter().any(Change::scales) {
+        text += "\nThis also undoes `vpctl scale` and `apply`. Write what should stay into \
+                 config.yaml.\n";
+    }
     let recovery = view::render_lines("  ", describe_recovery(&plan.recovery));
     text += &screen.render_section("Recovery", &recovery);
 

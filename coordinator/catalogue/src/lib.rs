@@ -1,5 +1,6 @@
-//! Reads the part of the role catalogue that the coordinator needs: fencing, volume, membership,
-//! start order, placement, certificates. The agent reads the rest of the same files.
+//! Turns a spec as operators write it into the replicated one, with the definitions from the role
+//! catalogue: fencing, volume, membership, start order and placement. The leader and
+//! `vpctl cloud up` share this code, so that a plan shows what the leader will do.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,6 +16,9 @@ use vp_common::{
     user_data::{AutoScalingGroup, Count, SpecFile},
 };
 
+/// The `role.yaml` of each role, by name.
+pub type Catalogue = BTreeMap<String, Role>;
+
 #[derive(Debug, thiserror::Error)]
 pub enum CatalogueError {
     #[error("cannot read {path}")]
@@ -22,10 +26,10 @@ pub enum CatalogueError {
     #[error("{path}: {reason}")]
     Bad { path: PathBuf, reason: String },
     #[error(
-        "the spec contains the role '{role}', which the catalogue in {directory} does not have; \
+        "the spec contains the role '{role}', which the catalogue in roles/ does not have; \
          it has: {known}"
     )]
-    Unknown { role: String, directory: PathBuf, known: String },
+    Unknown { role: String, known: String },
     /// Otherwise a cluster would try to initialize itself from the same empty spec for ever.
     #[error(
         "the spec contains no role; \
@@ -55,23 +59,36 @@ pub fn group(group: role::Group) -> Group {
 
 /// Works like [`changed_spec`], for a cluster that does not exist yet. Its groups have no zones.
 pub fn spec(directory: &Path, wanted: &SpecFile) -> Result<Spec, CatalogueError> {
+    build_first_spec(&read(directory)?, wanted)
+}
+
+fn build_first_spec(catalogue: &Catalogue, wanted: &SpecFile) -> Result<Spec, CatalogueError> {
     let auto_scaling = [role::Group::Core, role::Group::Workers].map(|group| AutoScalingGroup {
         name: String::new(),
         group,
         zone: None,
     });
-    changed_spec(directory, wanted, &auto_scaling, &Spec::default())
+    build_spec(catalogue, wanted, &auto_scaling, &Spec::default())
 }
 
-/// Combines a spec file with the catalogue into the replicated spec. A group or a type that the
-/// file omits stays as in `current`.
+/// Works like [`build_spec`], with the catalogue in `directory`.
 pub fn changed_spec(
     directory: &Path,
     wanted: &SpecFile,
     auto_scaling: &[AutoScalingGroup],
     current: &Spec,
 ) -> Result<Spec, CatalogueError> {
-    let known = read(directory)?;
+    build_spec(&read(directory)?, wanted, auto_scaling, current)
+}
+
+/// Combines a spec file with the catalogue into the replicated spec. A group or a type that the
+/// file omits stays as in `current`.
+pub fn build_spec(
+    catalogue: &Catalogue,
+    wanted: &SpecFile,
+    auto_scaling: &[AutoScalingGroup],
+    current: &Spec,
+) -> Result<Spec, CatalogueError> {
     let mut counts: BTreeMap<String, Count> = wanted.roles.clone();
     let flat =
         (wanted.zookeeper_min_nodes, wanted.zookeeper_pref_nodes, wanted.zookeeper_max_nodes);
@@ -86,38 +103,33 @@ pub fn changed_spec(
     }
     let mut roles = BTreeMap::new();
     for (name, count) in &counts {
-        let Some(file) = known.get(name) else {
-            let known = known.keys().cloned().collect::<Vec<_>>().join(", ");
-            return Err(CatalogueError::Unknown {
-                role: name.clone(),
-                directory: directory.to_owned(),
-                known,
-            });
+        let Some(file) = catalogue.get(name) else {
+            let known = catalogue.keys().cloned().collect::<Vec<_>>().join(", ");
+            return Err(CatalogueError::Unknown { role: name.clone(), known });
+        };
+        let blame_file = |reason: &str| CatalogueError::Bad {
+            path: Path::new("roles").join(name).join("role.yaml"),
+            reason: reason.to_owned(),
         };
         if !role::is_name(name) {
-            return Err(CatalogueError::Bad {
-                path: directory.join(name),
-                reason: role::NAME_RULE.to_owned(),
-            });
+            return Err(blame_file(role::NAME_RULE));
         }
-        let Some(resources) = file.resources else {
-            return Err(CatalogueError::Bad {
-                path: directory.join(name).join("role.yaml"),
-                reason: "resources are missing".to_owned(),
-            });
-        };
+        let resources = file.resources.ok_or_else(|| blame_file("resources are missing"))?;
         let has_keys = !(file.certificates.is_empty() && file.shared_keys.is_empty());
         if file.group == role::Group::Workers && has_keys {
-            return Err(CatalogueError::Bad {
-                path: directory.join(name).join("role.yaml"),
-                reason: "workers get no certificates or shared keys: use the group core".to_owned(),
-            });
+            let reason = "workers get no certificates or shared keys: use the group core";
+            return Err(blame_file(reason));
         }
         let pref = match (file.per_node, count) {
             (true, Count { min: None, pref: None, max: None }) => 0,
             (true, _) => return Err(CatalogueError::PerNodeCount(name.clone())),
             (false, _) => count.pref.ok_or_else(|| CatalogueError::NoCount(name.clone()))?,
         };
+        // A role that this cluster does not run must not block the start. One that it runs stays a
+        // dependency, so that its removal is refused.
+        let after = file.after.iter().map(|needed| RoleName(needed.clone()));
+        let after = after
+            .filter(|needed| counts.contains_key(&needed.0) || current.roles.contains_key(needed));
         let role = RoleSpec {
             min: count.min.unwrap_or(pref.min(1)),
             pref,
@@ -136,15 +148,10 @@ pub fn changed_spec(
                 role::Membership::Zookeeper => Membership::ZooKeeper,
                 role::Membership::Kafka => Membership::Kafka,
             },
-            // A role that this cluster does not run must not block the start.
-            after: file
-                .after
-                .iter()
-                .filter(|needed| counts.contains_key(*needed))
-                .map(|needed| needed.as_str().into())
-                .collect(),
+            after: after.collect(),
             spread_zones: file.spread == Spread::Zone,
             memory_mib: resources.memory_mib,
+            removed: false,
         };
         roles.insert(RoleName(name.clone()), role);
     }
@@ -190,8 +197,8 @@ fn groups(
 }
 
 /// Checks whether a new cluster can start with this spec.
-pub fn check(directory: &Path, wanted: &SpecFile) -> Result<(), CatalogueError> {
-    let spec = spec(directory, wanted)?;
+pub fn check(catalogue: &Catalogue, wanted: &SpecFile) -> Result<(), CatalogueError> {
+    let spec = build_first_spec(catalogue, wanted)?;
     vp_cluster::apply(&mut ClusterState::default(), 1, 0, &Command::SetSpec { spec })?;
     Ok(())
 }
@@ -200,7 +207,7 @@ pub fn check(directory: &Path, wanted: &SpecFile) -> Result<(), CatalogueError> 
 ///
 /// # Errors
 /// A role.yaml cannot be read or is invalid.
-pub fn read(directory: &Path) -> Result<BTreeMap<String, Role>, CatalogueError> {
+pub fn read(directory: &Path) -> Result<Catalogue, CatalogueError> {
     let mut roles = BTreeMap::new();
     for (name, path) in role::files(directory)
         .map_err(|source| CatalogueError::Read { path: directory.to_owned(), source })?
@@ -265,6 +272,18 @@ mod tests {
                 .after,
             []
         );
+    }
+
+    #[test]
+    fn a_role_that_runs_stays_a_dependency_so_that_its_removal_is_refused() {
+        let directory = catalogue(&[("kafka", KAFKA), ("zookeeper", ZOOKEEPER)]);
+        let both = spec(directory.path(), &wanted(&["kafka", "zookeeper"])).unwrap();
+        let spec = changed_spec(directory.path(), &wanted(&["kafka"]), &[], &both).unwrap();
+
+        let mut state = ClusterState { spec: both, ..ClusterState::default() };
+        let refused = vp_cluster::apply(&mut state, 1, 0, &Command::SetSpec { spec }).unwrap_err();
+        let expected = "zookeeper cannot be removed, because kafka needs it";
+        assert!(refused.to_string().contains(expected), "{refused}");
     }
 
     #[test]
