@@ -2,14 +2,12 @@
 
 /// The audit log records the fields of these messages.
 const AUDITED: &[&str] = &[
-    "ChangeCoordinatorsRequest",
     "ConfirmTerminatedRequest",
     "CordonRequest",
     "DeleteVolumeRequest",
     "DrainRequest",
     "FinalizeUpgradeRequest",
     "MoveRequest",
-    "NewCoordinator",
     "ResetSlotRequest",
     "ResizeRequest",
     "ScaleGroupRequest",

@@ -7,10 +7,11 @@ use tokio::sync::watch;
 use vp_cluster::{
     MemberId, MemberState,
     apply::{coordinators::build_first_state, version::LATEST},
+    coordinators::membership::Step,
 };
 use vp_common::ports::COORDINATOR_PORT;
 use vp_coordinator::{
-    controllers::membership::follow,
+    controllers::membership::{entry, follow},
     raft::{Config, Task, peers::Network},
     trust::Trust,
 };
@@ -67,26 +68,25 @@ fn a_member_without_a_vote_never_becomes_a_candidate() {
     let campaigns = |cluster: &mut Cluster, id| campaigns(cluster.nodes.remove(&id).unwrap());
     cluster.start(9);
     assert!(!campaigns(&mut cluster, 9), "it has an id and has received nothing yet");
-    let (removed, rest) = cluster.split(false);
-    cluster.set_coordinators(&rest);
-    cluster.run_until("the two know that they were removed", |cluster| {
-        let knows =
-            |id: &u64| !cluster.state(*id).coordinators.members.contains_key(&MemberId(*id));
-        removed.iter().all(knows)
-    });
-    for id in removed {
-        assert!(!cluster.nodes[&id].0.group().conf.voters.contains(&id));
-        assert!(!campaigns(&mut cluster, id), "it was removed");
-    }
-    // One new member stays a learner, because the number of voters is odd.
-    cluster.set_coordinators(&[1, 2, 3, 4, 5]);
-    let learner = cluster.join(removed[0]);
-    cluster.run_until("it is a learner", |cluster| {
-        cluster.nodes[&learner].0.group().conf.learners.contains(&learner)
-    });
-    assert!(!campaigns(&mut cluster, learner), "it is a learner");
+
     let leader = cluster.leader().unwrap();
-    let follower = *rest.iter().find(|id| **id != leader).unwrap();
+    let [removed, victim, follower] = [0, 1, 2].map(|offset| (leader + offset) % 5 + 1);
+    let remove = Step::Change { promote: [].into(), remove: [MemberId(removed)].into() };
+    cluster.nodes.get_mut(&leader).unwrap().0.propose_change(entry(&remove)).unwrap();
+    cluster.run_until("it knows that it was removed", |cluster| {
+        !cluster.nodes[&removed].0.group().conf.voters.contains(&removed)
+    });
+    assert!(!campaigns(&mut cluster, removed), "it was removed");
+
+    // The successor stays a learner, because the leader takes only the first step.
+    let learner = cluster.replace(victim);
+    cluster.take_step();
+    for _ in 0..100 {
+        cluster.tick();
+        cluster.deliver();
+    }
+    assert!(cluster.nodes[&learner].0.group().conf.learners.contains(&learner));
+    assert!(!campaigns(&mut cluster, learner), "it is a learner");
     assert!(campaigns(&mut cluster, follower), "a voter does");
 }
 

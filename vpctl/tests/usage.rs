@@ -55,7 +55,7 @@ fn wrong_usage_ends_with_64_and_names_what_is_wrong() {
         ("scale zookeeper many", "many"),
         ("scale workers 3 --max 4", "--max"),
         ("scale kafka --max 4 --coordinators 127.0.0.1:1", "kafka COUNT"),
-        ("scale coordinators 5 --coordinators 127.0.0.1:1", "coordinators add"),
+        ("scale coordinators 5 --coordinators 127.0.0.1:1", "is fixed"),
         ("resize core", "--type"),
         ("resize kafka --type t3.large", "workers, core, coordinators"),
         ("resize core --undo --image ami-1", "--undo"),

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use crate::fixture::{apply_next, coordinators as slots, entry};
 use vp_cluster::{
-    ClusterState, Command, CoordinatorChange, MemberId, MemberState, Rejection, SpecError,
+    ClusterState, Command, CoordinatorChange, MemberId, MemberState, Rejection,
     apply::{coordinators, version::LATEST},
     coordinators::{
         membership::{self, GONE_AFTER_MS, ObservedGroup, ObservedPeer, Step},
@@ -104,7 +104,7 @@ impl Group {
     fn settle(&mut self) -> Vec<Step> {
         let mut steps = Vec::new();
         while let Some(step) = self.next() {
-            let ObservedGroup { leader, voters, learners, peers, .. } = &mut self.observed;
+            let ObservedGroup { voters, learners, peers, .. } = &mut self.observed;
             match &step {
                 Step::AddLearner(id) => {
                     learners.insert(*id);
@@ -116,7 +116,6 @@ impl Group {
                     learners.retain(|id| !promote.contains(id) && !remove.contains(id));
                     assert!(voters.len() % 2 == 1, "an even number of voters after {step:?}");
                 }
-                Step::TransferLeadership(to) => *leader = *to,
                 Step::LeaveJoint => {}
             }
             entry(&mut self.state, |state, index| {
@@ -224,46 +223,6 @@ fn a_change_needs_a_reachable_majority_afterwards() {
 }
 
 #[test]
-fn the_number_of_voters_stays_odd() {
-    let mut group = Group::of(3);
-    let set = |numbers: &[u32]| CoordinatorChange::SetSlots { slots: slots(numbers.to_vec()) };
-    group.ok(set(&[1, 2, 3, 4, 5]));
-    group.join(4, "i-4").expect("accepted");
-    group.settle();
-    assert_eq!(group.gates(), "coordinator 4: EvenVoters");
-    group.join(5, "i-5").expect("accepted");
-    assert_eq!(group.settle().last(), Some(&change(ids([4, 5]), ids([]))));
-    // The leader and another one are removed.
-    group.ok(set(&[2, 3, 5]));
-    let steps = [Step::TransferLeadership(MemberId(2)), change(ids([]), ids([1, 4]))];
-    assert_eq!(group.settle(), steps);
-    // One is removed, and another one is added.
-    group.ok(set(&[2, 3, 6]));
-    assert_eq!(group.settle(), []);
-    assert_eq!(group.gates(), "coordinator 5: EvenVoters");
-    group.join(6, "i-6").expect("accepted");
-    assert_eq!(group.settle().last(), Some(&change(ids([6]), ids([5]))));
-}
-
-#[test]
-fn the_number_of_coordinators_is_odd_and_each_keeps_its_own_address() {
-    let mut moved = slots(1..=3);
-    let mut twice = slots([1, 2, 7]);
-    moved.insert(1, slots([9])[&9].clone());
-    twice.insert(7, slots([1])[&1].clone());
-    for (slots, error) in [
-        (slots(1..=2), SpecError::CoordinatorCount(2)),
-        (slots(1..=9), SpecError::CoordinatorCount(9)),
-        (slots([]), SpecError::CoordinatorCount(0)),
-        (moved, SpecError::CoordinatorChanged(1)),
-        (twice, SpecError::DuplicateAddress),
-    ] {
-        let outcome = Group::of(3).apply(CoordinatorChange::SetSlots { slots });
-        assert_eq!(outcome, Err(Rejection::BadSpec(error)));
-    }
-}
-
-#[test]
 fn a_joint_configuration_is_left_before_anything_else() {
     let mut group = Group::of(3);
     group.terminated(2);
@@ -321,12 +280,9 @@ fn a_voter_or_learner_that_does_not_answer_is_terminated_if_all_others_do() {
 }
 
 #[test]
-fn no_member_is_terminated_in_a_pair_in_a_joint_configuration_or_when_it_is_surplus() {
-    let changes: [fn(&mut Group); 3] = [
-        |group| group.observed.voters = ids([1, 2]),
-        |group| group.observed.joint = true,
-        |group| drop(group.state.coordinators.slots.remove(&2)),
-    ];
+fn no_member_is_terminated_in_a_pair_or_in_a_joint_configuration() {
+    let changes: [fn(&mut Group); 2] =
+        [|group| group.observed.voters = ids([1, 2]), |group| group.observed.joint = true];
     for change in changes {
         let mut group = Group::of(3);
         group.observe(2, false, 0);

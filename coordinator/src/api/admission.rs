@@ -36,7 +36,6 @@ const OPERATORS: &[(&str, Rank)] = &[
     ("Apply", Rank::Admin),
     ("ReleaseBrake", Rank::Operator),
     ("ConfirmTerminated", Rank::Admin),
-    ("ChangeCoordinators", Rank::Admin),
     ("SaveSnapshot", Rank::Admin),
     ("DeleteVolume", Rank::Admin),
 ];
@@ -215,10 +214,7 @@ mod tests {
                 Rank::Operator,
                 &["Logs", "Drain", "Cordon", "MoveSlot", "Scale", "ReleaseBrake"],
             ),
-            least(
-                Rank::Admin,
-                &["Apply", "ConfirmTerminated", "ChangeCoordinators", "SaveSnapshot", "Unheard"],
-            ),
+            least(Rank::Admin, &["Apply", "ConfirmTerminated", "SaveSnapshot", "Unheard"]),
         ];
         for (method, least) in table.concat() {
             for rank in Rank::ALL {

@@ -1,4 +1,4 @@
-//! Status and changes of the coordinators' group.
+//! The status of the coordinators' group.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -6,13 +6,10 @@ use std::{
 };
 
 use tokio::{sync::Mutex, time::Instant};
-use tonic::Status;
-use vp_cluster::{
-    ClusterState, Command, CoordinatorChange, CoordinatorSlot, Member, MemberId, MemberState, Zone,
-};
+use vp_cluster::{ClusterState, CoordinatorSlot, Member, MemberId, MemberState};
 use vp_proto::v1;
 
-use super::{limits::ASKED_EVERY, mutations::Mutation};
+use super::limits::ASKED_EVERY;
 use crate::{leader::Leader, raft::peers::identify, trust::Trust};
 
 /// Cached answers of the other coordinators: concurrent callers share one request to each, and its
@@ -110,36 +107,4 @@ fn membership(member: &Member) -> v1::Membership {
         MemberState::Learner => v1::Membership::Learner,
         MemberState::Voter => v1::Membership::Voter,
     }
-}
-
-/// Turns a request to add or remove coordinators into a command.
-pub fn change_coordinators(
-    state: &ClusterState,
-    request: v1::ChangeCoordinatorsRequest,
-) -> Result<Mutation, Status> {
-    let mut slots = state.coordinators.slots.clone();
-    for number in &request.remove {
-        if slots.remove(number).is_none() {
-            return Err(Status::not_found(format!("there is no coordinator {number}")));
-        }
-    }
-    for added in request.add {
-        if added.address.parse::<std::net::Ipv4Addr>().is_err() {
-            return Err(Status::invalid_argument(format!(
-                "{:?} is not an IPv4 address",
-                added.address
-            )));
-        }
-        slots.insert(
-            added.id,
-            CoordinatorSlot { address: added.address, zone: Zone(added.zone), group: added.group },
-        );
-    }
-    let note =
-        format!("{} coordinators configured; 'vpctl status' shows the progress", slots.len());
-    Ok(Mutation::new(
-        request.request_id,
-        Command::Coordinators(CoordinatorChange::SetSlots { slots }),
-        note,
-    ))
 }

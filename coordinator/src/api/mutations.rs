@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, str::FromStr};
 
 use tonic::Status;
 use vp_cluster::{
-    ClusterState, Command, CoordinatorChange, Lifecycle, NodeId, Observations, RoleName, SlotId,
-    Spec, ensembles::zookeeper_reset, failure_detector,
+    ClusterState, Command, Lifecycle, NodeId, Observations, RoleName, SlotId, Spec,
+    ensembles::zookeeper_reset, failure_detector,
 };
 use vp_proto::v1;
 
@@ -48,9 +48,6 @@ pub fn check_name_lengths(command: &Command) -> Result<(), Status> {
         }
         Command::CancelMove { slot } => vec![&slot.role.0],
         Command::Scale { role, .. } => vec![&role.0],
-        Command::Coordinators(CoordinatorChange::SetSlots { slots }) => {
-            slots.values().flat_map(|slot| [slot.zone.0.as_str(), slot.group.as_str()]).collect()
-        }
         _ => Vec::new(),
     };
     match names.into_iter().find(|name| name.len() > MAX_NAME_BYTES) {

@@ -313,18 +313,6 @@ impl Operators for OperatorsApi {
         Ok(Response::new(v1::Accepted { revision, note }))
     }
 
-    async fn change_coordinators(
-        &self,
-        request: Request<v1::ChangeCoordinatorsRequest>,
-    ) -> Reply<v1::Accepted> {
-        audit::note_arguments(&request);
-        let request = request.into_inner();
-        self.mutate_once(&request.request_id.clone(), |state| {
-            group::change_coordinators(state, request)
-        })
-        .await
-    }
-
     async fn list_volumes(&self, _: Request<v1::ListVolumesRequest>) -> Reply<v1::KeptVolumes> {
         Box::pin(volumes::list(&self.leader, &self.compute)).await.map(Response::new)
     }

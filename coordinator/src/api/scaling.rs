@@ -199,7 +199,9 @@ fn check(state: &ClusterState, group: Group, to: &Launch, answers: Answers) -> R
         return groups::check_resize(state, group, memory_mib).map_err(|error| rejected(&error));
     }
     if state.coordinators.slots.len() < 3 {
-        return refuse("the only coordinator cannot be replaced: add two more first".to_owned());
+        return refuse(
+            "the only coordinator cannot be replaced: it alone has the state".to_owned(),
+        );
     }
     Ok(())
 }

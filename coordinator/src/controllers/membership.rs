@@ -194,7 +194,8 @@ impl<I: CoordinatorInstances> MembershipController<I> {
                 self.propose(command).await;
             }
             Some(resize::Step::TransferLeadership(to)) => {
-                self.execute(Step::TransferLeadership(to)).await;
+                info!(%to, "handing leadership over: this member is to be removed");
+                self.leader.raft.transfer_leadership(to.0);
             }
             Some(resize::Step::Terminate(instance)) => {
                 if let Some(error) = self.replace(instance, loop_state).await {
@@ -333,11 +334,6 @@ impl<I: CoordinatorInstances> MembershipController<I> {
     }
 
     async fn execute(&self, step: Step) {
-        if let Step::TransferLeadership(to) = &step {
-            info!(%to, "handing leadership over: this member is to be removed");
-            self.leader.raft.transfer_leadership(to.0);
-            return;
-        }
         match self.leader.raft.change(entry(&step)).await {
             Ok(applied) => info!(index = applied.index, ?step, "coordinators' group changed"),
             // The next round tries again.
@@ -352,8 +348,7 @@ impl<I: CoordinatorInstances> MembershipController<I> {
     }
 }
 
-/// Builds the membership entry of a step. An empty one leaves a joint configuration, and a transfer
-/// of leadership needs none.
+/// Builds the membership entry of a step. An empty one leaves a joint configuration.
 pub fn entry(step: &Step) -> ConfChangeV2 {
     let changes = match step {
         Step::AddLearner(id) => vec![build_change(*id, ConfChangeType::AddLearnerNode)],
@@ -363,7 +358,7 @@ pub fn entry(step: &Step) -> ConfChangeV2 {
                 .chain(remove.iter().map(|id| build_change(*id, ConfChangeType::RemoveNode)))
                 .collect()
         }
-        Step::TransferLeadership(_) | Step::LeaveJoint => Vec::new(),
+        Step::LeaveJoint => Vec::new(),
     };
     ConfChangeV2 { changes, ..ConfChangeV2::default() }
 }

@@ -13,7 +13,7 @@ use vp_cluster::{
     ClusterState, Command, CoordinatorChange, CoordinatorSlot, Coordinators, EventKind, MemberId,
     NodeId,
     apply::{coordinators, version::LATEST},
-    coordinators::membership::{self, ObservedGroup, ObservedPeer, Step},
+    coordinators::membership::{self, ObservedGroup, ObservedPeer},
 };
 use vp_coordinator::{
     controllers::membership::entry,
@@ -23,7 +23,6 @@ use vp_coordinator::{
 
 use crate::ledger::{founded, open_disk};
 
-/// Coordinators as operators set them.
 pub fn slots(numbers: &[u64]) -> BTreeMap<u32, CoordinatorSlot> {
     let slot = |number: &u64| CoordinatorSlot {
         address: format!("127.37.8.{number}"),
@@ -114,15 +113,6 @@ impl Cluster {
         self.nodes[&id].1.borrow().clone()
     }
 
-    /// Two of five members to be removed, the leader among them or not, and the other three.
-    pub fn split(&self, with_leader: bool) -> ([u64; 2], Vec<u64>) {
-        let next = |id: u64| id % 5 + 1;
-        let leader = self.leader().unwrap();
-        let first = if with_leader { leader } else { next(leader) };
-        let removed = [first, next(first)];
-        (removed, (1..=5).filter(|id| !removed.contains(id)).collect())
-    }
-
     pub fn deliver(&mut self) {
         while self.deliver_one() {}
     }
@@ -171,10 +161,8 @@ impl Cluster {
             peers: peers.collect(),
         };
         let node = &mut self.nodes.get_mut(&leader).unwrap().0;
-        match membership::next(&state.coordinators, &observed).0 {
-            Some(Step::TransferLeadership(to)) => node.raw().transfer_leader(to.0),
-            Some(step) => drop(node.propose_change(entry(&step))),
-            None => {}
+        if let Some(step) = membership::next(&state.coordinators, &observed).0 {
+            drop(node.propose_change(entry(&step)));
         }
     }
 
@@ -214,15 +202,8 @@ impl Cluster {
         });
     }
 
-    /// An operator sets the coordinators.
-    pub fn set_coordinators(&mut self, numbers: &[u64]) {
-        let slots = slots(numbers);
-        let change = CoordinatorChange::SetSlots { slots: slots.clone() };
-        self.apply(&change, |group| group.slots == slots);
-    }
-
     /// A new instance of a coordinator gets a member id, which is returned, and starts.
-    pub fn join(&mut self, number: u64) -> u64 {
+    fn join(&mut self, number: u64) -> u64 {
         let slot = number as u32;
         let instance = NodeId(format!("i-new-{number}"));
         let change =

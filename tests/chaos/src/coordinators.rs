@@ -152,16 +152,8 @@ impl Coordinators {
         self.leader(limit).await.map(drop)
     }
 
-    /// Starts one more, like the first instance of a new coordinator's group. It joins after an
-    /// operator has added it. Returns its index.
-    pub async fn start_another(&mut self, region: &mut Region) -> anyhow::Result<usize> {
-        let member = self.put_instance(region).await?;
-        self.start_member(member)?;
-        Ok(member)
-    }
-
     /// Creates the instance of the next coordinator, on which nothing runs yet.
-    async fn put_instance(&mut self, region: &mut Region) -> anyhow::Result<usize> {
+    async fn put_instance(&mut self, region: &mut Region) -> anyhow::Result<()> {
         let member = self.members.len();
         let number = u8::try_from(member + 1)?;
         let id = format!("i-coordinator{number}");
@@ -172,14 +164,12 @@ impl Coordinators {
         region.serve_metadata(&id, self.user_data(region, Some(member))).await?;
         self.addresses.push(address);
         self.members.push(None);
-        Ok(member)
+        Ok(())
     }
 
-    /// The user data of a coordinator, or of all agents if `member` is `None`. Operators add
-    /// coordinators in pairs, so the user data of the fourth also lists the fifth.
+    /// The user data of a coordinator, or of all agents if `member` is `None`.
     pub fn user_data(&self, region: &Region, member: Option<usize>) -> String {
-        let count = member.map_or(MEMBERS, |member| MEMBERS.max((member + 1) | 1));
-        let coordinators = (0..count).map(|member| {
+        let coordinators = (0..MEMBERS).map(|member| {
             let number = member as u8 + 1;
             let address = address_of(region, number);
             let zone = zone(number);

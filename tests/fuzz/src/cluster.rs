@@ -180,7 +180,6 @@ fn operator_request(bytes: &[u8]) -> bool {
         protobuf::<v1::ApplyRequest>,
         protobuf::<v1::ReleaseBrakeRequest>,
         protobuf::<v1::ConfirmTerminatedRequest>,
-        protobuf::<v1::ChangeCoordinatorsRequest>,
     ]
     .map(|parse: Parser| parse(bytes))
     .contains(&true)

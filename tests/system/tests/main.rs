@@ -9,7 +9,6 @@ mod first_starts;
 mod forgotten;
 mod image;
 mod lost_quorum;
-mod more_coordinators;
 mod servers;
 mod spark_worker;
 mod unreplicated;

@@ -8,18 +8,6 @@ use clap::{Args, Subcommand};
 pub enum CoordinatorsCommand {
     /// List coordinators and their Raft role
     List,
-    /// Add coordinators, two at a time, so that their number stays odd
-    Add {
-        /// Number, address, zone and Auto Scaling Group of each
-        #[arg(required = true, value_name = "ID=ADDRESS,ZONE,GROUP")]
-        members: Vec<String>,
-    },
-    /// Remove coordinators, two at a time
-    Remove {
-        /// Numbers of the coordinators
-        #[arg(required = true, value_name = "ID")]
-        ids: Vec<u32>,
-    },
 }
 
 #[derive(Debug, Subcommand)]

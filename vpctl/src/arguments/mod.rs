@@ -231,7 +231,7 @@ pub enum Command {
         #[arg(long, required = true)]
         accept_data_loss: bool,
     },
-    /// List, add or remove coordinators
+    /// Show the coordinators
     Coordinators {
         #[command(subcommand)]
         command: CoordinatorsCommand,

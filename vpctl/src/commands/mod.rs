@@ -9,7 +9,6 @@ mod brake;
 mod bundle;
 mod captions;
 mod cloud;
-mod coordinators;
 #[cfg(feature = "dev")]
 mod dev;
 mod drain;
@@ -142,7 +141,7 @@ async fn dispatch(arguments: Arguments, context: &Context, screen: &Screen) -> E
             mutations::confirm_gone(&cluster()?, screen, &instance, by).await
         }
         Command::Reset { slot, .. } => mutations::reset_slot(&cluster()?, screen, &slot).await,
-        Command::Coordinators { command } => coordinators::run(&cluster()?, screen, command).await,
+        Command::Coordinators { .. } => status::list_coordinators(&cluster()?, screen).await,
         Command::Snapshot { command } => snapshot::run(context, cluster, screen, command).await,
         Command::Backup { command } => backup::run(context, screen, command).await,
         Command::Submit(options) => {

@@ -57,7 +57,7 @@ pub async fn reset_slot(cluster: &Cluster, screen: &Screen, name: &str) -> Exit 
 pub async fn scale(cluster: &Cluster, screen: &Screen, options: ScaleArguments) -> Exit {
     let ScaleArguments { name, count, min, max } = options;
     if name == "coordinators" {
-        let text = "`vpctl coordinators add` and `remove` change the number of coordinators";
+        let text = "the number of coordinators is fixed; `vpctl resize` changes their type";
         return Err(Failure::Usage(text.to_owned()));
     }
 

@@ -7,8 +7,8 @@ use serde_json::json;
 use vp_common::clock::moment;
 use vp_common::snapshot;
 use vp_deploy::cluster::{Client, Cluster};
-use vp_deploy::{DeployError, SavedState, SnapshotFile};
-use vp_proto::v1::{ClusterStatus, CoordinatorStatus, SaveSnapshotRequest, SavedSnapshot};
+use vp_deploy::{DeployError, SnapshotFile};
+use vp_proto::v1::{ClusterStatus, SaveSnapshotRequest, SavedSnapshot};
 use vp_store::ClusterStore;
 
 use crate::arguments::SnapshotCommand;
@@ -117,7 +117,7 @@ async fn restore(
         )));
     }
     match cluster.status().await {
-        Ok(status) => check_restore_is_safe(&status, &saved.state)?,
+        Ok(status) => check_restore_is_safe(&status)?,
         Err(DeployError::Unreachable { .. }) if all_gone => {}
         Err(DeployError::Unreachable { tried }) => {
             return Err(Failure::with_advice(
@@ -149,9 +149,7 @@ async fn restore(
     Ok(0)
 }
 
-/// Refuses a restore in two cases. If a coordinator leads, acknowledged changes would be lost. If a
-/// coordinator is not in the snapshot, it could continue beside the restored cluster.
-fn check_restore_is_safe(status: &ClusterStatus, saved: &SavedState) -> Result<(), Failure> {
+fn check_restore_is_safe(status: &ClusterStatus) -> Result<(), Failure> {
     let leader = status.leader_id;
     if leader != 0 {
         return Err(Failure::with_advice(
@@ -160,18 +158,7 @@ fn check_restore_is_safe(status: &ClusterStatus, saved: &SavedState) -> Result<(
              a restore is for clusters without a majority of their coordinators",
         ));
     }
-
-    let unknown = status.coordinators.iter().find(|coordinator| {
-        saved.coordinators.slots.keys().all(|number| u64::from(*number) != coordinator.id)
-    });
-    match unknown {
-        Some(CoordinatorStatus { id, .. }) => Err(Failure::with_advice(
-            format!("coordinator {id} is not in the snapshot: it could continue beside the others"),
-            "use a newer snapshot, or terminate that coordinator's instance first and name \
-             the others with --coordinators",
-        )),
-        None => Ok(()),
-    }
+    Ok(())
 }
 
 fn read(file: &Path) -> Result<SnapshotFile, Failure> {

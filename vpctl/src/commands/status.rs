@@ -1,4 +1,4 @@
-//! `status`, `nodes` and `roles` show the cluster's current state.
+//! `status`, `coordinators list`, `nodes` and `roles` show the cluster's current state.
 
 use std::time::Duration;
 
@@ -51,6 +51,11 @@ fn refresh(response: Result<ClusterStatus, Failure>, screen: &Screen) -> Result<
         Err(failure) => screen.redraw(&format!("{failure}\n")),
     }
     Ok(())
+}
+
+pub async fn list_coordinators(cluster: &Cluster, screen: &Screen) -> Exit {
+    let coordinators = model::Status::from(cluster.status().await?).coordinators;
+    view::show(screen, &coordinators, &view::status::render_coordinators(&coordinators, screen))
 }
 
 pub async fn list_nodes(cluster: &Cluster, screen: &Screen) -> Exit {

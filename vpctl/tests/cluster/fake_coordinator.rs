@@ -188,13 +188,6 @@ impl Operators for FakeCoordinator {
         self.accept(format!("{} is gone, says {}", request.instance_id, request.by))
     }
 
-    async fn change_coordinators(
-        &self,
-        _: Request<ChangeCoordinatorsRequest>,
-    ) -> RpcResult<Accepted> {
-        Err(Status::unimplemented("not in these tests"))
-    }
-
     async fn list_volumes(&self, _: Request<ListVolumesRequest>) -> RpcResult<KeptVolumes> {
         Err(Status::unimplemented("not in these tests"))
     }

@@ -12,13 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{events::Events, groups, version};
 use crate::model::{
-    COORDINATORS, ClusterState, CoordinatorChange, CoordinatorSlot, Coordinators, EventKind, Group,
-    Halt, Member, MemberId, MemberState, NodeId, Rejection, Revision, SpecError,
-    coordinator_subject,
+    ClusterState, CoordinatorChange, CoordinatorSlot, Coordinators, EventKind, Group, Halt, Member,
+    MemberId, MemberState, NodeId, Rejection, Revision, coordinator_subject,
 };
-
-/// More coordinators make writes slower and add no useful safety.
-pub const MAX_COORDINATORS: usize = 7;
 
 pub(crate) fn change(
     state: &mut ClusterState,
@@ -30,7 +26,6 @@ pub(crate) fn change(
     match change {
         CoordinatorChange::Leaves { member } if is_resizing => leave(group, *member, events),
         CoordinatorChange::Leaves { .. } => Err(Rejection::NoResize(Group::Coordinators)),
-        CoordinatorChange::SetSlots { slots } => set_slots(group, slots, events),
         CoordinatorChange::Identified { member, instance, max_apply_version } => {
             let record = member_mut(group, *member)?;
             if record.instance.as_ref().is_some_and(|current| current != instance) {
@@ -96,34 +91,6 @@ fn leave(group: &mut Coordinators, id: MemberId, events: &mut Events) -> Result<
     }
     member.leaving = true;
     events.record(coordinator_subject(member.slot), EventKind::CoordinatorLeaving { member: id });
-    Ok(())
-}
-
-fn set_slots(
-    group: &mut Coordinators,
-    slots: &BTreeMap<u32, CoordinatorSlot>,
-    events: &mut Events,
-) -> Result<(), Rejection> {
-    if slots.len().is_multiple_of(2) || slots.len() > MAX_COORDINATORS || slots.contains_key(&0) {
-        return Err(SpecError::CoordinatorCount(slots.len()).into());
-    }
-    let addresses: BTreeSet<&str> = slots.values().map(|slot| slot.address.as_str()).collect();
-    if addresses.len() != slots.len() {
-        return Err(SpecError::DuplicateAddress.into());
-    }
-    if let Some((number, _)) = slots
-        .iter()
-        .find(|(number, slot)| group.slots.get(number).is_some_and(|current| current != *slot))
-    {
-        return Err(SpecError::CoordinatorChanged(*number).into());
-    }
-    let from = group.slots.keys().copied().collect();
-    let to = slots.keys().copied().collect();
-    events.record(COORDINATORS, EventKind::CoordinatorsChanged { from, to });
-    group.slots.clone_from(slots);
-    group.members.retain(|_, member| {
-        member.state != MemberState::Joining || slots.contains_key(&member.slot)
-    });
     Ok(())
 }
 

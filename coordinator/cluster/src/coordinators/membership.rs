@@ -6,7 +6,6 @@
 //!
 //! - A new member joins as a learner. One joint change makes it a voter and removes the dead
 //!   member.
-//! - The number of voters stays odd.
 //! - A change is made only if the reachable members are a majority afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,13 +45,8 @@ pub struct ObservedGroup {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     AddLearner(MemberId),
-    Change {
-        promote: BTreeSet<MemberId>,
-        remove: BTreeSet<MemberId>,
-    },
+    Change { promote: BTreeSet<MemberId>, remove: BTreeSet<MemberId> },
     LeaveJoint,
-    /// The leader itself is to be removed, so another member must lead first.
-    TransferLeadership(MemberId),
 }
 
 /// Returns the next step, if any, and what is blocked.
@@ -76,9 +70,6 @@ fn decide(group: &Coordinators, observed: &ObservedGroup, gates: &mut Vec<Gate>)
         return Some(Step::AddLearner(*id));
     }
     replace_fenced_member(group, observed, gates)
-        .or_else(|| replace_member(group, observed, gates))
-        .or_else(|| grow(group, observed, gates))
-        .or_else(|| shrink(group, observed, gates))
 }
 
 /// Chooses the member whose instance is to be terminated although EC2 reports it as running, so
@@ -91,11 +82,7 @@ pub fn to_terminate(group: &Coordinators, observed: &ObservedGroup) -> Option<Me
     }
     let is_gone = |id: &MemberId| {
         let silent = observed.peers.get(id).is_some_and(|peer| peer.silent_ms >= GONE_AFTER_MS);
-        silent
-            && group
-                .members
-                .get(id)
-                .is_some_and(|member| group.slots.contains_key(&member.slot) && !member.fenced)
+        silent && group.members.get(id).is_some_and(|member| !member.fenced)
     };
     let inactive: Vec<MemberId> =
         observed.voters.iter().copied().filter(|id| !is_active(observed, *id)).collect();
@@ -112,15 +99,9 @@ pub fn to_terminate(group: &Coordinators, observed: &ObservedGroup) -> Option<Me
     observed.learners.iter().copied().find(|id| !is_active(observed, *id) && is_gone(id))
 }
 
-/// Removes a learner that is terminated, whose slot is not wanted any more, or that the state does
-/// not know.
+/// Removes a learner that is terminated, or that the state does not know.
 fn remove_dead_learner(group: &Coordinators, observed: &ObservedGroup) -> Option<Step> {
-    let is_useless = |id: &&MemberId| {
-        group
-            .members
-            .get(id)
-            .is_none_or(|member| member.fenced || !group.slots.contains_key(&member.slot))
-    };
+    let is_useless = |id: &&MemberId| group.members.get(id).is_none_or(|member| member.fenced);
     // Removing one learner needs no joint configuration.
     let first = observed.learners.iter().filter(is_useless).min().copied()?;
     Some(Step::Change { promote: BTreeSet::new(), remove: [first].into() })
@@ -132,9 +113,7 @@ fn replace_fenced_member(
     observed: &ObservedGroup,
     gates: &mut Vec<Gate>,
 ) -> Option<Step> {
-    for (old, dead) in list_voters(group, observed)
-        .filter(|(_, member)| member.fenced && group.slots.contains_key(&member.slot))
-    {
+    for (old, dead) in list_voters(group, observed).filter(|(_, member)| member.fenced) {
         let Some((new, _)) =
             list_learners(group, observed).find(|(_, member)| member.slot == dead.slot)
         else {
@@ -151,61 +130,6 @@ fn replace_fenced_member(
         }
     }
     None
-}
-
-/// Replaces the voter of an unwanted slot by the learner of a new slot, so the number of voters
-/// stays.
-fn replace_member(
-    group: &Coordinators,
-    observed: &ObservedGroup,
-    gates: &mut Vec<Gate>,
-) -> Option<Step> {
-    let unwanted =
-        list_voters(group, observed).filter(|(_, member)| !group.slots.contains_key(&member.slot));
-    let old = unwanted.map(|(id, _)| id).find(|id| *id != observed.leader)?;
-    let has_voter = |slot: u32| list_voters(group, observed).any(|(_, member)| member.slot == slot);
-    let (new, member) = list_learners(group, observed)
-        .find(|(id, member)| !has_voter(member.slot) && has_caught_up(observed, *id))?;
-    checked_change(observed, member.slot, ([new].into(), [old].into()), gates)
-}
-
-/// Promotes learners of new slots, as many together as keep the number of voters odd.
-fn grow(group: &Coordinators, observed: &ObservedGroup, gates: &mut Vec<Gate>) -> Option<Step> {
-    let has_voter = |slot: u32| list_voters(group, observed).any(|(_, member)| member.slot == slot);
-    let ready = list_learners(group, observed)
-        .filter(|(id, member)| !has_voter(member.slot) && has_caught_up(observed, *id));
-    let ready: Vec<(MemberId, u32)> = ready.map(|(id, member)| (id, member.slot)).collect();
-    let needed = if observed.voters.len().is_multiple_of(2) { 1 } else { 2 };
-    let slot = ready.first()?.1;
-    if ready.len() < needed {
-        gates.push(gate(slot, GateReason::EvenVoters));
-        return None;
-    }
-    let promote = ready.iter().take(needed).map(|(id, _)| *id).collect();
-    checked_change(observed, slot, (promote, BTreeSet::new()), gates)
-}
-
-/// Removes the voters of all unwanted slots together.
-fn shrink(group: &Coordinators, observed: &ObservedGroup, gates: &mut Vec<Gate>) -> Option<Step> {
-    let unwanted =
-        list_voters(group, observed).filter(|(_, member)| !group.slots.contains_key(&member.slot));
-    let surplus: BTreeSet<MemberId> = unwanted.map(|(id, _)| id).collect();
-    let slot = group.members.get(surplus.first()?)?.slot;
-    if surplus.contains(&observed.leader) {
-        let successors =
-            observed.voters.difference(&surplus).filter(|id| is_active(observed, **id));
-        let successor = successors
-            .min_by_key(|id| (observed.peers.get(id).map_or(0, |peer| peer.behind), **id));
-        if successor.is_none() {
-            gates.push(gate(slot, GateReason::NoSuccessor));
-        }
-        return successor.copied().map(Step::TransferLeadership);
-    }
-    if (observed.voters.len() - surplus.len()).is_multiple_of(2) {
-        gates.push(gate(slot, GateReason::EvenVoters));
-        return None;
-    }
-    checked_change(observed, slot, (BTreeSet::new(), surplus), gates)
 }
 
 /// Returns the change, if the reachable members are a majority after it.

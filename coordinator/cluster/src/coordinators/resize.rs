@@ -41,9 +41,8 @@ fn find_latest_resize(state: &ClusterState) -> Option<&Resize> {
 /// Finds the member that needs a successor: the one that the resize chose, or one that failed.
 fn find_replaced_member(state: &ClusterState) -> Option<(MemberId, &Member)> {
     let group = &state.coordinators;
-    let has_failed = |member: &Member| member.fenced && group.slots.contains_key(&member.slot);
     let mut members = group.members.iter().map(|(id, member)| (*id, member));
-    group.leaving().or_else(|| members.find(|(_, member)| has_failed(member)))
+    group.leaving().or_else(|| members.find(|(_, member)| member.fenced))
 }
 
 /// Finds the terminated member whose successor a running resize waits for, and the target of the

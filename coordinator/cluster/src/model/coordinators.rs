@@ -29,7 +29,7 @@ pub enum MemberState {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     pub slot: u32,
-    /// The address of its slot. It is kept here because a slot can be removed before its member.
+    /// The address of its slot.
     pub address: String,
     /// This is `None` for a founder that was absent from a restore.
     pub instance: Option<NodeId>,
@@ -47,7 +47,7 @@ pub struct Member {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coordinators {
-    /// The wanted coordinators, by number. Their count is odd.
+    /// The wanted coordinators, by number. They never change after the cluster is founded.
     pub slots: BTreeMap<u32, CoordinatorSlot>,
     pub members: BTreeMap<MemberId, Member>,
     /// The highest id ever used.
@@ -58,8 +58,6 @@ pub struct Coordinators {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum CoordinatorChange {
-    /// Replaces the wanted coordinators. A coordinator keeps its address.
-    SetSlots { slots: BTreeMap<u32, CoordinatorSlot> },
     /// A member reported its instance and binary version.
     Identified { member: MemberId, instance: NodeId, max_apply_version: u32 },
     /// A resize has chosen the member, so its instance may be terminated.

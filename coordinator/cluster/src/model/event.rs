@@ -226,8 +226,6 @@ pub enum EventKind {
     StateConsistent { member: MemberId },
 
     // The subject is the group of coordinators.
-    #[error("{} are wanted; before: {}", joined(.to), joined(.from))]
-    CoordinatorsChanged { from: Vec<u32>, to: Vec<u32> },
     /// Members have another state than the leader, and no majority says who is right.
     #[error("members {} have another state than the leader at index {index}", joined(.members))]
     StateMismatch { members: Vec<MemberId>, index: Revision },

@@ -212,8 +212,6 @@ pub enum GateReason {
     ReplacementMissing { member: MemberId },
     #[error("member {member} has not caught up")]
     MemberBehind { member: MemberId },
-    #[error("the number of voters must stay odd")]
-    EvenVoters,
     #[error("it leads, and no remaining coordinator is reachable")]
     NoSuccessor,
     #[error("only {active} of {voters} voters would be reachable after the change")]
@@ -354,7 +352,6 @@ impl GateReason {
                 "the instance that its group starts has joined".to_owned()
             }
             Self::MemberBehind { .. } => "it has received the log".to_owned(),
-            Self::EvenVoters => "another coordinator has caught up".to_owned(),
             Self::NoSuccessor | Self::NoMajorityAfterChange { .. } => {
                 "more coordinators are reachable".to_owned()
             }

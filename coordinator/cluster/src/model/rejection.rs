@@ -225,12 +225,6 @@ pub enum SpecError {
          another zone with `vpctl move {slot} --to NODE --empty-disk`"
     )]
     NoNodeForVolume { slot: SlotId, zone: Zone },
-    #[error("{0} coordinators: use 1, 3, 5 or 7, numbered from 1")]
-    CoordinatorCount(usize),
-    #[error("two coordinators have the same address")]
-    DuplicateAddress,
-    #[error("coordinator {0} keeps its address, zone and group: remove it and add another one")]
-    CoordinatorChanged(u32),
 }
 
 fn instance_name(instance: &Option<NodeId>) -> String {

@@ -27,10 +27,10 @@ const UNRECORDED: &[&str] = &[
     "cloud template", "completion", "events", "explain", "jobs list", "jobs show", "jobs trace",
     "logs", "nodes", "plan", "recipes list", "recipes schema", "recipes show", "roles",
     "snapshot inspect", "status", "streams list", "user list",
-    "batch list", "batch report", "batch show", "functions list",
+    "batch list", "batch report", "batch show", "coordinators list", "functions list",
     // The coordinators record these.
-    "alarms test", "apply", "brake", "coordinators", "cordon", "drain", "gone", "move", "reset",
-    "resize", "scale", "snapshot save", "volumes",
+    "alarms test", "apply", "brake", "cordon", "drain", "gone", "move", "reset", "resize", "scale",
+    "snapshot save", "volumes",
     // This manages the emulator.
     "dev",
 ];
