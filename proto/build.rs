@@ -17,13 +17,14 @@ const AUDITED: &[&str] = &[
 
 /// `vpctl` prints these messages as JSON (docs/reference/json.md), so their fields must not be
 /// renamed.
-const PRINTED: &[&str] = &["Demand", "KeptVolume", "LastExit", "PodStatus"];
+const PRINTED: &[&str] = &["KeptVolume", "Launch"];
 
 fn main() -> std::io::Result<()> {
     let mut builder = tonic_prost_build::configure();
     for message in AUDITED.iter().chain(PRINTED) {
         builder = builder.type_attribute(message, "#[derive(serde::Serialize)]");
     }
+    builder = builder.type_attribute("Launch", "#[derive(serde::Deserialize)] #[serde(default)]");
     builder.compile_protos(
         &["common", "enrolment", "agents", "peers", "coordinators", "operators"]
             .map(|file| format!("proto/vp/v1/{file}.proto")),

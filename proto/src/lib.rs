@@ -1,8 +1,8 @@
-//! The wire messages of vp, generated from `proto/vp/v1`, and the [`metrics`] endpoint of both
-//! daemons.
+//! The wire messages of vp, generated from `proto/vp/v1`, the [`status`] types that travel in them
+//! as JSON, and the [`metrics`] endpoint of both daemons.
 
-mod fields;
 pub mod metrics;
+pub mod status;
 
 /// Version 1 of the wire format.
 #[allow(clippy::large_futures, reason = "generated")]

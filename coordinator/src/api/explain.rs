@@ -1,13 +1,13 @@
 //! The parts of the answer to `vpctl explain`.
 
 use vp_cluster::{ClusterState, Gate, Lifecycle, Observations, Slot, SlotId};
-use vp_proto::v1;
+use vp_proto::status::{LastExit, SlotStatus};
 
 pub fn describe_slot(
     state: &ClusterState,
     id: &SlotId,
     slot: &Slot,
-    view: &v1::SlotStatus,
+    view: &SlotStatus,
     gates: &[Gate],
 ) -> Vec<String> {
     let mut lines = Vec::new();
@@ -21,7 +21,7 @@ pub fn describe_slot(
             ));
             lines.push(format!(
                 "Its process is {}{}.",
-                view.phase().as_str_name().trim_start_matches("PHASE_").to_lowercase(),
+                view.phase.as_str(),
                 if view.message.is_empty() { String::new() } else { format!(": {}", view.message) }
             ));
         }
@@ -64,10 +64,10 @@ pub fn describe_slot(
 }
 
 /// The holder's report comes first, because in a crash loop it is newer than the recorded exit.
-pub fn last_exit(obs: &Observations, id: &SlotId, slot: &Slot) -> Option<v1::LastExit> {
+pub fn last_exit(obs: &Observations, id: &SlotId, slot: &Slot) -> Option<LastExit> {
     let reported = obs.slot(id, slot.generation).and_then(|report| report.last_exit.as_ref());
     let exit = reported.or(slot.last_exit.as_ref())?;
-    Some(v1::LastExit {
+    Some(LastExit {
         unix_ms: exit.unix_ms,
         instance: exit.node.to_string(),
         end: exit.end.to_string(),

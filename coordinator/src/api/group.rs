@@ -6,10 +6,10 @@ use std::{
 };
 
 use tokio::{sync::Mutex, time::Instant};
-use vp_cluster::{ClusterState, CoordinatorSlot, Member, MemberId, MemberState};
-use vp_proto::v1;
+use vp_cluster::{ClusterState, CoordinatorSlot, MemberId, MemberState};
+use vp_proto::{status::CoordinatorStatus, v1};
 
-use super::limits::ASKED_EVERY;
+use super::{limits::ASKED_EVERY, wire::wire_code};
 use crate::{leader::Leader, raft::peers::identify, trust::Trust};
 
 /// Cached answers of the other coordinators: concurrent callers share one request to each, and its
@@ -48,7 +48,7 @@ pub async fn coordinators(
     leader: &Leader,
     others: &Others,
     state: &ClusterState,
-) -> Vec<v1::CoordinatorStatus> {
+) -> Vec<CoordinatorStatus> {
     let group = &state.coordinators;
     let other_slots = group
         .slots
@@ -64,9 +64,9 @@ pub async fn coordinators(
         .collect()
 }
 
-/// Returns the number of the coordinator that a member serves as, or 0 if there is none.
-pub fn find_number(state: &ClusterState, member: u64) -> u64 {
-    state.coordinators.members.get(&MemberId(member)).map_or(0, |member| u64::from(member.slot))
+/// Returns the number of the coordinator that a member serves as.
+pub fn find_number(state: &ClusterState, member: u64) -> Option<u64> {
+    state.coordinators.members.get(&MemberId(member)).map(|member| u64::from(member.slot))
 }
 
 fn describe_coordinator(
@@ -75,36 +75,28 @@ fn describe_coordinator(
     state: &ClusterState,
     number: u32,
     slot: &CoordinatorSlot,
-) -> v1::CoordinatorStatus {
-    let mut status = v1::CoordinatorStatus {
+) -> CoordinatorStatus {
+    let mut status = CoordinatorStatus {
         id: u64::from(number),
         address: slot.address.clone(),
         zone: slot.zone.0.clone(),
-        ..v1::CoordinatorStatus::default()
+        ..CoordinatorStatus::default()
     };
     let Some((id, member)) = state.coordinators.of_slot(number) else { return status };
-    status.member = id.0;
-    status.state = membership(member).into();
+    status.member = Some(id.0);
+    status.state = Some(wire_code(member.state));
     status.leader = id.0 == leader.raft.status().leader;
-    status.instance_id = member.instance.as_ref().map_or_else(String::new, ToString::to_string);
+    status.instance = member.instance.as_ref().map(ToString::to_string);
     if id == leader.member {
         status.reachable = true;
-        status.applied = leader.raft.status().applied;
-        status.instance_id.clone_from(&leader.settings.instance_id);
+        status.applied = Some(leader.raft.status().applied);
+        status.instance = Some(leader.settings.instance_id.clone());
     } else if let Some(Some(answer)) = answers.get(&slot.address) {
         // A successor with another id may already answer at this address. A learner does not count
         // yet.
         status.reachable =
             answer.id == id.0 && answer.diverged_at == 0 && member.state == MemberState::Voter;
-        status.applied = answer.applied;
+        status.applied = (answer.applied != 0).then_some(answer.applied);
     }
     status
-}
-
-fn membership(member: &Member) -> v1::Membership {
-    match member.state {
-        MemberState::Joining => v1::Membership::Joining,
-        MemberState::Learner => v1::Membership::Learner,
-        MemberState::Voter => v1::Membership::Voter,
-    }
 }

@@ -15,6 +15,7 @@ pub mod metrics;
 mod mutations;
 pub mod operators;
 mod scaling;
+mod status;
 mod volumes;
 mod wire;
 

@@ -7,28 +7,26 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 use vp_aws::{autoscaling::Groups, ec2::Compute};
 use vp_cluster::{
-    Answer, ClusterState, Command, Fencing, NodeId, Observations, Slot, SlotId,
+    Answer, ClusterState, Command, Observations, SlotId,
     failure_detector::{self, Brake},
     groups,
-    health::{self, Coordinators, Health},
     reconcile::{self, ReconcileResult},
 };
 use vp_pki::{Caller, Who};
-use vp_proto::v1::{self, operators_server::Operators};
+use vp_proto::{
+    status::{BrakeStatus, Explanation, PlanReport},
+    v1::{self, operators_server::Operators},
+};
 
 use super::{
     Reply, audit, explain, group,
     mutations::{self, Mutation},
-    not_done, rejected, scaling, volumes,
-    wire::{wire_event, wire_gate, wire_health, wire_leave, wire_lifecycle},
+    not_done, rejected, scaling, status, volumes,
+    wire::{respond, wire_event, wire_gate},
 };
 use crate::{
     controllers::snapshots::take_snapshot,
-    leader::{
-        Leader,
-        control::ClusterReport,
-        desired_state::{slot_ref, wire_fencing},
-    },
+    leader::{Leader, control::ClusterReport, desired_state::slot_ref},
     raft::RequestError,
     trust::Trust,
 };
@@ -46,95 +44,38 @@ pub struct OperatorsApi {
 
 #[tonic::async_trait]
 impl Operators for OperatorsApi {
-    type EventsStream = ReceiverStream<Result<v1::Event, Status>>;
+    type EventsStream = ReceiverStream<Result<v1::Json, Status>>;
 
-    async fn status(&self, request: Request<v1::StatusRequest>) -> Reply<v1::ClusterStatus> {
+    async fn status(&self, request: Request<v1::StatusRequest>) -> Reply<v1::Json> {
         let stale = request.into_inner().stale;
         let raft = self.leader.raft.status();
         // A follower has no reports from agents, so it redirects to the leader if there is one.
-        let state = match self.leader.current().await {
-            Ok(state) => state,
-            Err(RequestError::NotLeader) if stale || raft.leader == 0 => self.leader.state(),
+        let (state, raft) = match self.leader.current().await {
+            Ok(state) => (state, self.leader.raft.status()),
+            Err(RequestError::NotLeader) if stale || raft.leader == 0 => {
+                (self.leader.state(), raft)
+            }
             Err(error) => return Err(not_done(&self.leader, error)),
         };
-        let obs = self.leader.observations();
-        let report = self.report.borrow().clone();
         let coordinators = group::coordinators(&self.leader, &self.others, &state).await;
-        let reachable = coordinators.iter().filter(|coordinator| coordinator.reachable).count();
-        let counted = Coordinators { wanted: coordinators.len(), reachable };
-        let (mut health, mut reasons) = report.evaluate_health(&state, &obs, counted);
-        // Unknown counts as the highest age.
-        let age_ms = self.leader.raft.age_ms().unwrap_or(u64::MAX);
-        if raft.leader == 0 {
-            health = Health::QuorumLost;
-            // Without reports from agents, every service would seem to have failed.
-            reasons = vec![
-                "no coordinator leads".to_owned(),
-                "only a leader knows the health of slots and nodes".to_owned(),
-            ];
-        }
-        let mut wire = wire_health(health);
-        if stale && !raft.leads() && raft.leader != 0 {
-            wire = v1::Health::Unspecified;
-            let age = if age_ms == u64::MAX {
-                "of unknown age".to_owned()
-            } else {
-                format!("that may be {age_ms} ms old")
-            };
-            reasons =
-                vec![format!("a copy {age}: only the leader knows the health of slots and nodes")];
-        }
-        let alarms = report.alarms.iter().map(|alarm| format!("[{}] {alarm}", alarm.kind.code()));
-        let moves =
-            state.slots.iter().filter(|(_, slot)| slot.holder.is_none() || slot.releasing).map(
-                |(id, slot)| match &slot.holder {
-                    Some(holder) => format!("{id} is leaving {holder}"),
-                    None => format!("{id} waits for a node"),
-                },
-            );
-        let unhealthy = groups::find_unhealthy_nodes(&state, &obs);
-        let nodes = state
-            .nodes
-            .keys()
-            .map(|id| self.describe_node(&state, id, raft.leads() && unhealthy.contains(id)));
-        Ok(Response::new(v1::ClusterStatus {
-            cluster: self.leader.settings.user_data.cluster.clone(),
-            revision: state.revision.0,
-            term: raft.term,
-            leader_id: group::find_number(&state, raft.leader),
-            health: wire.into(),
-            reasons,
-            coordinators,
-            nodes: nodes.collect(),
-            services: describe_services(&state, &obs),
-            slots: state
-                .slots
-                .iter()
-                .map(|(id, slot)| self.describe_slot(&state, id, slot))
-                .collect(),
-            pods: describe_pods(&state, &obs),
-            groups: scaling::statuses(&self.leader, &state, &obs),
-            moves: moves.collect(),
-            alarms: alarms.collect(),
-            answered_by: u64::from(self.leader.settings.me.id),
-            age_ms,
-        }))
+        let report = self.report.borrow().clone();
+        Ok(respond(&status::describe_cluster(&self.leader, &raft, &state, &report, coordinators)))
     }
 
-    async fn plan(&self, _: Request<v1::PlanRequest>) -> Reply<v1::PlanReport> {
+    async fn plan(&self, _: Request<v1::PlanRequest>) -> Reply<v1::Json> {
         let state = self.current().await?;
         let obs = self.leader.observations();
         let ReconcileResult { plan, mut gates, .. } = reconcile::reconcile(&state, &obs);
         let calls = groups::plan_calls(&state, &obs).into_iter().map(|call| call.to_string());
         gates.extend(self.leader.external.lock().coordinator_gates.iter().cloned());
-        Ok(Response::new(v1::PlanReport {
+        Ok(respond(&PlanReport {
             revision: plan.based_on.0,
             actions: plan.actions.iter().map(ToString::to_string).chain(calls).collect(),
             gates: gates.iter().map(wire_gate).collect(),
         }))
     }
 
-    async fn explain(&self, request: Request<v1::ExplainRequest>) -> Reply<v1::Explanation> {
+    async fn explain(&self, request: Request<v1::ExplainRequest>) -> Reply<v1::Json> {
         let state = self.current().await?;
         let id = find_slot(&state, request.into_inner().slot)?;
         let slot = &state.slots[&id];
@@ -142,8 +83,8 @@ impl Operators for OperatorsApi {
         let mut gates = self.report.borrow().gates.clone();
         gates.retain(|gate| gate.subject == name);
         let history = state.events.iter().filter(|event| event.subject == name);
-        let view = self.describe_slot(&state, &id, slot);
-        Ok(Response::new(v1::Explanation {
+        let view = status::describe_slot(&self.leader, &state, &id, slot);
+        Ok(respond(&Explanation {
             sentences: explain::describe_slot(&state, &id, slot, &view, &gates),
             last_exit: explain::last_exit(&self.leader.observations(), &id, slot),
             slot: Some(view),
@@ -167,7 +108,7 @@ impl Operators for OperatorsApi {
                     (state.revision.0, new.cloned().collect())
                 };
                 for event in new {
-                    if outbox.send(Ok(wire_event(&event))).await.is_err() {
+                    if outbox.send(Ok(v1::Json::new(&wire_event(&event)))).await.is_err() {
                         return;
                     }
                 }
@@ -241,12 +182,9 @@ impl Operators for OperatorsApi {
         Box::pin(accepted).await.map(Response::new)
     }
 
-    async fn explain_group(
-        &self,
-        request: Request<v1::ExplainGroupRequest>,
-    ) -> Reply<v1::GroupExplanation> {
+    async fn explain_group(&self, request: Request<v1::ExplainGroupRequest>) -> Reply<v1::Json> {
         let state = self.current().await?;
-        scaling::explain(&self.leader, &state, &request.get_ref().group).map(Response::new)
+        Ok(respond(&scaling::explain(&self.leader, &state, &request.get_ref().group)?))
     }
 
     async fn finalize_upgrade(
@@ -265,9 +203,9 @@ impl Operators for OperatorsApi {
         self.mutate(Ok(Mutation { request: None, command, note })).await
     }
 
-    async fn show_brake(&self, _: Request<v1::ShowBrakeRequest>) -> Reply<v1::BrakeStatus> {
+    async fn show_brake(&self, _: Request<v1::ShowBrakeRequest>) -> Reply<v1::Json> {
         let state = self.current().await?;
-        Ok(Response::new(brake_status(&state, &self.leader.observations())))
+        Ok(respond(&brake_status(&state, &self.leader.observations())))
     }
 
     async fn release_brake(
@@ -386,51 +324,6 @@ impl OperatorsApi {
         let revision = outcome.map_err(|error| not_done(&self.leader, error))?;
         Ok(Response::new(v1::Accepted { revision, note }))
     }
-
-    fn describe_node(&self, state: &ClusterState, id: &NodeId, unhealthy: bool) -> v1::NodeStatus {
-        let node = &state.nodes[id];
-        let view = self.leader.sessions.view(id);
-        v1::NodeStatus {
-            instance_id: id.0.clone(),
-            address: node.address.clone(),
-            zone: node.zone.0.clone(),
-            instance_type: node.instance_type.clone(),
-            lifecycle: wire_lifecycle(node.lifecycle).into(),
-            cordoned: node.cordoned,
-            session: node.session.0,
-            silent_ms: view.silent_ms,
-            seen: view.has_session,
-            measures: view.measures,
-            slots: state.held_by(id).map(|(slot, _)| slot_ref(slot)).collect(),
-            agent_version: node.agent_version.clone(),
-            group: node.group.to_string(),
-            leaving: wire_leave(node.leaving),
-            unhealthy,
-        }
-    }
-
-    fn describe_slot(&self, state: &ClusterState, id: &SlotId, slot: &Slot) -> v1::SlotStatus {
-        let holder = state.holder(slot);
-        let report = holder
-            .and_then(|(node, _)| self.leader.sessions.report(node, id))
-            .filter(|report| report.generation == slot.generation.0)
-            .unwrap_or_default();
-        v1::SlotStatus {
-            slot: Some(slot_ref(id)),
-            generation: slot.generation.0,
-            member_id: slot.member_id,
-            instance_id: slot.holder.as_ref().map_or(String::new(), |holder| holder.0.clone()),
-            zone: holder.map_or(String::new(), |(_, node)| node.zone.0.clone()),
-            volume_id: slot.volume.as_ref().map_or(String::new(), |volume| volume.id.0.clone()),
-            phase: report.phase,
-            message: report.message,
-            pid: report.pid,
-            restarts: report.restarts,
-            facts: report.facts,
-            releasing: slot.releasing,
-            last_proof: slot.proof.as_ref().map_or(String::new(), ToString::to_string),
-        }
-    }
 }
 
 /// Returns the name from the certificate. The name in the request is only a remark.
@@ -448,49 +341,15 @@ fn requested_by<T>(request: &Request<T>, remark: &str) -> String {
     }
 }
 
-fn describe_services(state: &ClusterState, obs: &Observations) -> Vec<v1::ServiceStatus> {
-    let roles = state.spec.roles.iter();
-    let roles =
-        roles.filter_map(|(name, role)| Some((health::service(state, obs, name)?, role.fencing)));
-    let workloads = health::workloads(state, obs).map(|service| (service, Fencing::Disposable));
-    let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
-    let services = roles.chain(workloads).map(|(service, fencing)| v1::ServiceStatus {
-        per_node: state.spec.roles.get(&service.role).is_some_and(|role| role.per_node),
-        role: service.role.0,
-        wanted: count(service.wanted),
-        placed: count(service.placed),
-        healthy: count(service.healthy),
-        tolerates: count(service.tolerates),
-        serving: service.serving,
-        fencing: wire_fencing(fencing).into(),
-    });
-    services.collect()
-}
-
-fn describe_pods(state: &ClusterState, obs: &Observations) -> Vec<v1::PodStatus> {
-    let pods = obs.workloads.iter().flat_map(|(service, workload)| {
-        workload.pods.iter().map(|pod| v1::PodStatus {
-            name: pod.name.clone(),
-            namespace: pod.namespace.clone(),
-            service: service.0.clone(),
-            app: pod.app.clone(),
-            instance: pod.node.as_ref().map(ToString::to_string),
-            healthy: health::is_pod_healthy(state, pod),
-            message: pod.message.clone(),
-        })
-    });
-    pods.collect()
-}
-
-fn brake_status(state: &ClusterState, obs: &Observations) -> v1::BrakeStatus {
+fn brake_status(state: &ClusterState, obs: &Observations) -> BrakeStatus {
     let detected = failure_detector::detect_failures(state, obs);
     let release = state.brake_release.as_ref();
-    v1::BrakeStatus {
+    BrakeStatus {
         closed: detected.brake != Brake::Off,
-        reason: detected.brake.reason().unwrap_or_default(),
+        reason: detected.brake.reason(),
         silent: failure_detector::silent_nodes(state, obs).into_keys().map(|node| node.0).collect(),
-        released_by: release.map_or(String::new(), |release| release.by.clone()),
-        released_unix_ms: release.map_or(0, |release| release.unix_ms),
+        released_by: release.map(|release| release.by.clone()),
+        released_unix_ms: release.map(|release| release.unix_ms),
         released: release.map_or(Vec::new(), |release| {
             release.nodes.keys().map(|node| node.0.clone()).collect()
         }),

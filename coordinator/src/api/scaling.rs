@@ -12,7 +12,10 @@ use vp_cluster::{
     groups::{self, GroupReport},
     instance_types::{self, Needs, Offer},
 };
-use vp_proto::v1;
+use vp_proto::{
+    status::{self, Demand, GroupExplanation, GroupStatus, ResizePhase},
+    v1,
+};
 
 use super::{
     mutations::{MAX_NAME_BYTES, Mutation},
@@ -29,7 +32,7 @@ fn parse_group(name: &str) -> Result<Group, Status> {
 }
 
 /// Describes the node groups and then the coordinators, unless the spec has no groups.
-pub fn statuses(leader: &Leader, state: &ClusterState, obs: &Observations) -> Vec<v1::GroupStatus> {
+pub fn statuses(leader: &Leader, state: &ClusterState, obs: &Observations) -> Vec<GroupStatus> {
     let mut reports = groups::report(state, obs);
     if !reports.is_empty() {
         let gates = leader.external.lock().coordinator_gates.clone();
@@ -47,7 +50,7 @@ pub fn explain(
     leader: &Leader,
     state: &ClusterState,
     name: &str,
-) -> Result<v1::GroupExplanation, Status> {
+) -> Result<GroupExplanation, Status> {
     let group = parse_group(name)?;
     let obs = leader.observations();
     let status = statuses(leader, state, &obs).into_iter().find(|status| status.name == name);
@@ -57,8 +60,8 @@ pub fn explain(
         _ => groups::explain(state, &obs, group),
     };
     let history = state.events.iter().filter(|event| event.subject == name);
-    Ok(v1::GroupExplanation {
-        group: Some(status),
+    Ok(GroupExplanation {
+        group: status,
         sentences,
         history: history.map(|event| wire_event(event)).collect(),
     })
@@ -210,23 +213,23 @@ fn wire_launch(launch: &Launch) -> v1::Launch {
     v1::Launch { instance_type: launch.instance_type.clone(), image: launch.image.clone() }
 }
 
-fn wire_group(report: GroupReport) -> v1::GroupStatus {
+fn wire_group(report: GroupReport) -> GroupStatus {
     let resize = report.resize.map(|Resize { from, to, status }| {
         let (phase, halt) = match status {
-            ResizeStatus::Running => (v1::ResizePhase::Running, String::new()),
-            ResizeStatus::Halted(why) => (v1::ResizePhase::Halted, why.to_string()),
-            ResizeStatus::Done => (v1::ResizePhase::Done, String::new()),
+            ResizeStatus::Running => (ResizePhase::Running, None),
+            ResizeStatus::Halted(why) => (ResizePhase::Halted, Some(why.to_string())),
+            ResizeStatus::Done => (ResizePhase::Done, None),
         };
-        v1::ResizeStatus {
-            from: Some(wire_launch(&from)),
-            to: Some(wire_launch(&to)),
-            phase: phase.into(),
+        status::ResizeStatus {
+            from: wire_launch(&from),
+            to: wire_launch(&to),
+            phase,
             halt,
             replaced: report.replaced,
             of: report.size,
         }
     });
-    v1::GroupStatus {
+    GroupStatus {
         name: report.group.to_string(),
         instance_type: report.instance_type,
         min: report.min,
@@ -236,7 +239,7 @@ fn wire_group(report: GroupReport) -> v1::GroupStatus {
         booting: report.booting,
         unhealthy: report.unhealthy,
         leaving: report.leaving,
-        demand: report.demand.map(|demand| v1::Demand {
+        demand: report.demand.map(|demand| Demand {
             work_s: demand.work_s,
             tasks: demand.tasks,
             cores: demand.cores,

@@ -1,42 +1,71 @@
 //! Values of the cluster state as operators receive them.
 
-use vp_cluster::{Event, Gate, Leave, Lifecycle, health::Health};
-use vp_proto::v1;
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::{Map, Value, json};
+use tonic::Response;
+use vp_cluster::{Event, Gate};
+use vp_proto::{status, v1};
 
-pub fn wire_health(health: Health) -> v1::Health {
-    match health {
-        Health::Healthy => v1::Health::Healthy,
-        Health::Degraded => v1::Health::Degraded,
-        Health::NoTolerance => v1::Health::NoTolerance,
-        Health::QuorumLost => v1::Health::QuorumLost,
-    }
+pub fn respond(report: &impl Serialize) -> Response<v1::Json> {
+    Response::new(v1::Json::new(report))
 }
 
-pub fn wire_lifecycle(lifecycle: Lifecycle) -> v1::Lifecycle {
-    match lifecycle {
-        Lifecycle::Ready => v1::Lifecycle::Ready,
-        Lifecycle::Draining => v1::Lifecycle::Draining,
-        Lifecycle::Lost => v1::Lifecycle::Lost,
-        Lifecycle::Fenced => v1::Lifecycle::Fenced,
-    }
+/// Converts an enum of the state into its code, or into the status's enum with the same codes.
+pub fn wire_code<T: DeserializeOwned + Default>(value: impl Serialize) -> T {
+    serde_json::from_value(json!(value)).unwrap_or_default()
 }
 
-pub fn wire_gate(gate: &Gate) -> v1::Gate {
-    // A reason consists of plain values, so serialization cannot fail.
-    let reason = serde_json::to_value(&gate.reason).unwrap_or_default();
-    v1::Gate { subject: gate.subject.clone(), ..v1::Gate::default() }.with_json(reason)
+pub fn wire_gate(gate: &Gate) -> status::Gate {
+    let (reason, fields) = split_tag(&gate.reason, "reason");
+    let blocked_by = gate.reason.to_string();
+    let unblocked_when = gate.reason.unblocked_when();
+    status::Gate { subject: gate.subject.clone(), reason, fields, blocked_by, unblocked_when }
 }
 
-pub fn wire_event(event: &Event) -> v1::Event {
-    // An event consists of plain values, so serialization cannot fail.
-    let kind = serde_json::to_value(&event.kind).unwrap_or_default();
-    let revision = event.revision.0;
+pub fn wire_event(event: &Event) -> status::Event {
+    let (kind, fields) = split_tag(&event.kind, "kind");
     let subject = event.subject.clone();
-    v1::Event { revision, unix_ms: event.unix_ms, subject, ..v1::Event::default() }.with_json(kind)
+    let detail = event.kind.to_string();
+    let revision = event.revision.0;
+    status::Event { revision, unix_ms: event.unix_ms, kind, subject, fields, detail }
 }
 
-/// Returns the code of the reason, which is empty if the node stays.
-pub fn wire_leave(leaving: Option<Leave>) -> String {
-    let code = serde_json::to_value(leaving).unwrap_or_default();
-    code.as_str().unwrap_or_default().to_owned()
+/// Returns the code of a tagged enum, and those of its fields that have a value.
+fn split_tag(value: &impl Serialize, tag: &str) -> (String, Map<String, Value>) {
+    let Value::Object(mut fields) = json!(value) else { return Default::default() };
+    let code = wire_code(fields.remove(tag));
+    fields.retain(|_, field| !field.is_null());
+    (code, fields)
+}
+
+#[cfg(test)]
+mod tests {
+    use vp_cluster::{EventKind, GateReason, Lifecycle, Revision, health::Health};
+
+    use super::*;
+
+    #[test]
+    fn the_status_knows_each_health_and_lifecycle() {
+        for health in [Health::Healthy, Health::Degraded, Health::NoTolerance, Health::QuorumLost] {
+            assert_eq!(json!(health), wire_code::<status::Health>(health).as_str());
+        }
+        for state in [Lifecycle::Ready, Lifecycle::Draining, Lifecycle::Lost, Lifecycle::Fenced] {
+            assert_eq!(wire_code::<status::Lifecycle>(state).as_str(), state.to_string());
+        }
+    }
+
+    #[test]
+    fn events_and_gates_have_a_code_fields_and_text() {
+        let event = |kind| {
+            wire_event(&Event { revision: Revision(7), unix_ms: 1, subject: "i-1".into(), kind })
+        };
+        let lost = event(EventKind::NodeLost { silent_ms: 4100 });
+        assert_eq!(json!([lost.kind, lost.fields]), json!(["node_lost", {"silent_ms": 4100}]));
+        assert!(lost.detail.contains("4100 ms"), "{}", lost.detail);
+        assert!(event(EventKind::NodeFenced { confirmed_by: None }).fields.is_empty());
+
+        let gate = wire_gate(&Gate::new("i-1", GateReason::BrakeOn));
+        assert_eq!(gate.reason, "brake_on");
+        assert_eq!(gate.blocked_by, GateReason::BrakeOn.to_string());
+    }
 }

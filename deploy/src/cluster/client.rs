@@ -10,13 +10,15 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use rustls::ClientConfig;
+use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status, Streaming};
 use vp_common::ports::COORDINATOR_PORT;
 use vp_pki::{Credentials, DialError, DialOptions, tls};
+use vp_proto::status::{ClusterStatus, Event, PlanReport};
 use vp_proto::v1::operators_client::OperatorsClient;
-use vp_proto::v1::{ClusterStatus, Event, EventsRequest, PlanReport, PlanRequest, StatusRequest};
+use vp_proto::v1::{EventsRequest, Json, PlanRequest, StatusRequest};
 use vp_proto::{LEADER_KEY, MAX_MESSAGE_BYTES, leader_hint};
 
 use super::renewal::Renewal;
@@ -101,7 +103,7 @@ impl Cluster {
             .map(async |address| (address, Self::request_status(tls, address, self.stale).await))
             .collect();
         let recency =
-            |status: &ClusterStatus| (status.leader_id != 0, status.term, status.revision);
+            |status: &ClusterStatus| (status.leader.is_some(), status.term, status.revision);
         let mut newest: Option<ClusterStatus> = None;
         let mut hint = None;
         let mut is_untrusted = false;
@@ -147,7 +149,7 @@ impl Cluster {
 
     /// Fetches the leader's planned actions and what it waits for.
     pub async fn plan(&self) -> Result<PlanReport, DeployError> {
-        self.call_leader("plan", Client::plan, PlanRequest {}).await
+        self.query("plan", Client::plan, PlanRequest {}).await
     }
 
     /// Streams the events after a revision and, with `follow`, new ones without a time limit.
@@ -155,8 +157,20 @@ impl Cluster {
         &self,
         after_revision: u64,
         follow: bool,
-    ) -> Result<Streaming<Event>, DeployError> {
-        self.call_leader("events", Client::events, EventsRequest { after_revision, follow }).await
+    ) -> Result<EventStream, DeployError> {
+        let request = EventsRequest { after_revision, follow };
+        self.call_leader("events", Client::events, request).await.map(EventStream)
+    }
+
+    /// Works like [`Self::call_leader`], for a call that returns a type of `vp_proto::status`.
+    pub async fn query<R: Clone, T: DeserializeOwned>(
+        &self,
+        name: &str,
+        call: impl AsyncFn(&mut Client, R) -> Result<tonic::Response<Json>, Status>,
+        request: R,
+    ) -> Result<T, DeployError> {
+        let response = self.call_leader(name, call, request).await?;
+        response.parse().map_err(|error| to_refusal(name, &error))
     }
 
     async fn request_status(
@@ -166,7 +180,7 @@ impl Cluster {
     ) -> Result<ClusterStatus, Status> {
         let request = async {
             let mut client = Self::connect(tls, address).await?;
-            Ok(client.status(StatusRequest { stale }).await?.into_inner())
+            client.status(StatusRequest { stale }).await?.into_inner().parse()
         };
         limit_time(request).await
     }
@@ -242,6 +256,15 @@ impl Cluster {
             }
         }
         Err(search.to_error(name, self.describe_attempts(&search.reasons)))
+    }
+}
+
+pub struct EventStream(Streaming<Json>);
+
+impl EventStream {
+    /// Waits for the next event. Returns `None` at the end of the stream.
+    pub async fn message(&mut self) -> Result<Option<Event>, Status> {
+        self.0.message().await?.map(|event| event.parse()).transpose()
     }
 }
 
@@ -332,7 +355,7 @@ fn find_leader_address(status: &ClusterStatus) -> Option<String> {
     let leader = status
         .coordinators
         .iter()
-        .find(|member| member.leader || (status.leader_id != 0 && member.id == status.leader_id))?;
+        .find(|member| member.leader || Some(member.id) == status.leader)?;
     let address = leader.address.as_str();
     Some(if address.contains(':') {
         address.to_owned()

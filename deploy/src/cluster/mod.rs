@@ -1,10 +1,9 @@
 //! Calls a running cluster's coordinators as an operator, and waits for what they do.
 
 mod client;
-pub mod groups;
 mod renewal;
 pub mod resize;
 pub mod startup;
 
-pub use client::{Client, Cluster, new_request_id};
+pub use client::{Client, Cluster, EventStream, new_request_id};
 pub use renewal::{Renewal, load_certificate};

@@ -9,10 +9,10 @@ use std::time::Duration;
 use tokio::time::Instant;
 use vp_cluster::Launch;
 use vp_common::with_causes;
-use vp_proto::v1::ResizeRequest;
+use vp_proto::status::{Gate, GroupStatus, ResizePhase};
+use vp_proto::v1::{self, ResizeRequest};
 
 use super::client::{Client, Cluster, new_request_id};
-use super::groups::{Gate, Group, Phase, to_launch};
 use crate::error::DeployError;
 use crate::progress::{Event, Reporter};
 use crate::stack::ClusterStack;
@@ -74,8 +74,8 @@ pub async fn start(
 ) -> Result<AcceptedResize, DeployError> {
     let request = ResizeRequest { request_id: new_request_id(), ..request };
     let accepted = cluster.call_leader("resize", Client::resize, request.clone()).await?;
-    let recorded =
-        AcceptedResize { request, revision: accepted.revision, to: to_launch(accepted.to) };
+    let to = to_launch(accepted.to.unwrap_or_default());
+    let recorded = AcceptedResize { request, revision: accepted.revision, to };
     let group = &recorded.request.group;
 
     let step = "stack";
@@ -143,11 +143,15 @@ pub async fn follow(
 
 /// Returns the leader's view of the group, or `None` while the leader changes. A follower's copy is
 /// ignored, because it may still show the previous resize.
-async fn fetch_group(cluster: &Cluster, recorded: &AcceptedResize) -> Option<Group> {
+async fn fetch_group(cluster: &Cluster, recorded: &AcceptedResize) -> Option<GroupStatus> {
     let status = cluster.status().await.ok()?;
-    let is_leader = status.leader_id != 0 && status.leader_id == status.answered_by;
+    let is_leader = status.leader.is_some() && status.leader == status.answered_by;
     let group = status.groups.into_iter().find(|group| group.name == recorded.request.group)?;
-    (is_leader && status.revision >= recorded.revision).then(|| group.into())
+    (is_leader && status.revision >= recorded.revision).then_some(group)
+}
+
+fn to_launch(v1::Launch { instance_type, image }: v1::Launch) -> Launch {
+    Launch { instance_type, image }
 }
 
 fn describe_gate(Gate { subject, blocked_by, unblocked_when, .. }: &Gate) -> String {
@@ -156,23 +160,24 @@ fn describe_gate(Gate { subject, blocked_by, unblocked_when, .. }: &Gate) -> Str
 
 /// Returns how the resize has ended, or `None` while it is running.
 fn find_outcome(
-    group: &Group,
+    group: &GroupStatus,
     recorded: &AcceptedResize,
     alarm_is_new: bool,
 ) -> Option<Result<(), DeployError>> {
     let name = &group.name;
     // Without a record, the group already had this type and image.
     let Some(resize) = &group.resize else { return Some(Ok(())) };
-    if resize.to != recorded.to {
-        let problem = format!("another command has changed the resize of {name} to {}", resize.to);
+    let to = to_launch(resize.to.clone());
+    if to != recorded.to {
+        let problem = format!("another command has changed the resize of {name} to {to}");
         let advice = format!("`vpctl explain {name}` shows it");
         return Some(Err(DeployError::with_advice(problem, advice)));
     }
 
     let progress = resize.describe_progress();
     let problem = match resize.phase {
-        Phase::Done => return Some(Ok(())),
-        Phase::Halted => {
+        ResizePhase::Done => return Some(Ok(())),
+        ResizePhase::Halted => {
             let reason = resize.halt.as_deref().unwrap_or_default();
             format!("the resize of {name} has halted, {progress}: {reason}")
         }
@@ -180,7 +185,7 @@ fn find_outcome(
             let gates: Vec<_> = group.gates.iter().map(|gate| gate.blocked_by.as_str()).collect();
             format!("the resize of {name} is blocked, {progress}: {}", gates.join("; "))
         }
-        Phase::Running | Phase::Unknown => return None,
+        ResizePhase::Running | ResizePhase::Unknown => return None,
     };
     Some(Err(DeployError::with_advice(problem, recorded.advise())))
 }

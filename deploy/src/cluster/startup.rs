@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use vp_proto::v1::{ClusterStatus, Health, Lifecycle, Phase};
+use vp_proto::status::{ClusterStatus, Health, Lifecycle, Phase};
 
 use super::client::Cluster;
 use crate::progress::{Event, Reporter};
@@ -55,7 +55,7 @@ pub async fn wait_for_health<E>(
 
 /// Health alone is not enough, because a node that has not joined has no slot that could be missed.
 pub fn has_started(status: &ClusterStatus) -> bool {
-    status.health() == Health::Healthy
+    status.health == Health::Healthy
         && !status.slots.is_empty()
         && list_incomplete_groups(status).is_empty()
 }
@@ -71,8 +71,8 @@ fn list_incomplete_groups(status: &ClusterStatus) -> Vec<&str> {
 
 /// Returns a line such as `nodes: 4, healthy: 11 of 12; waiting for kafka-3`.
 pub fn describe_progress(status: &ClusterStatus) -> String {
-    let leader = if status.leader_id == 0 { "no leader yet, " } else { "" };
-    let ready = status.nodes.iter().filter(|node| node.lifecycle() == Lifecycle::Ready).count();
+    let leader = if status.leader.is_none() { "no leader yet, " } else { "" };
+    let ready = status.nodes.iter().filter(|node| node.lifecycle == Lifecycle::Ready).count();
     let mut text = format!("{leader}nodes: {ready}");
 
     let incomplete_groups = list_incomplete_groups(status);
@@ -83,8 +83,8 @@ pub fn describe_progress(status: &ClusterStatus) -> String {
     let unhealthy: Vec<String> = status
         .slots
         .iter()
-        .filter(|slot| slot.phase() != Phase::Healthy)
-        .filter_map(|slot| Some(slot.slot.as_ref()?.to_string()))
+        .filter(|slot| slot.phase != Phase::Healthy)
+        .map(|slot| slot.slot.clone())
         .chain(status.pods.iter().filter(|pod| !pod.healthy).map(|pod| pod.app.clone()))
         .collect();
     let total = status.slots.len() + status.pods.len();
@@ -106,8 +106,9 @@ mod tests {
 
     #[test]
     fn nodes_that_are_starting_are_no_cause_for_complaint() {
-        let core = vp_proto::v1::GroupStatus { name: "core".into(), min: 3, ..Default::default() };
-        let status = ClusterStatus { leader_id: 1, groups: vec![core], ..Default::default() };
+        let core =
+            vp_proto::status::GroupStatus { name: "core".into(), min: 3, ..Default::default() };
+        let status = ClusterStatus { leader: Some(1), groups: vec![core], ..Default::default() };
         assert_eq!(describe_progress(&status), "nodes: 0 (starting in core), healthy: 0 of 0");
     }
 }

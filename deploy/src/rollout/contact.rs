@@ -5,10 +5,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use vp_common::ports::COORDINATOR_PORT;
-use vp_proto::v1::{
-    BrakeStatus, ClusterStatus, ConfirmTerminatedRequest, Lifecycle, ReleaseBrakeRequest,
-    ShowBrakeRequest,
-};
+use vp_proto::status::{BrakeStatus, ClusterStatus, Lifecycle};
+use vp_proto::v1::{ConfirmTerminatedRequest, ReleaseBrakeRequest, ShowBrakeRequest};
 
 use super::cloud::Cloud;
 use crate::cluster::startup::Startup;
@@ -43,7 +41,7 @@ pub async fn reach_and_unblock(
         let progress = match fetch_status(cluster, has_leader, operators).await {
             Err(error @ DeployError::Unreachable { .. }) => format!("no leader yet; {error}"),
             Err(error) => return Err(error),
-            Ok(status) if status.leader_id == 0 => "no leader yet".to_owned(),
+            Ok(status) if status.leader.is_none() => "no leader yet".to_owned(),
             Ok(status) => {
                 let forgotten = list_forgotten_nodes(deployment, &status).await?;
                 if forgotten.is_empty() {
@@ -105,8 +103,8 @@ async fn list_forgotten_nodes(
     deployment: &Deployment,
     status: &ClusterStatus,
 ) -> Result<Vec<String>, DeployError> {
-    let unfenced = status.nodes.iter().filter(|node| node.lifecycle() != Lifecycle::Fenced);
-    let mut ids: Vec<String> = unfenced.map(|node| node.instance_id.clone()).collect();
+    let unfenced = status.nodes.iter().filter(|node| node.lifecycle != Lifecycle::Fenced);
+    let mut ids: Vec<String> = unfenced.map(|node| node.instance.clone()).collect();
 
     let listed = deployment.compute.describe_instances(&ids).await?;
     ids.retain(|id| listed.iter().all(|instance| instance.id != *id));
@@ -120,7 +118,7 @@ async fn confirm_gone(
     status: &ClusterStatus,
     forgotten: &[String],
 ) -> Result<(), DeployError> {
-    let brake = cluster.call_leader("brake show", Client::show_brake, ShowBrakeRequest {}).await?;
+    let brake = cluster.query("brake show", Client::show_brake, ShowBrakeRequest {}).await?;
     if should_release(&brake, forgotten) {
         let request = ReleaseBrakeRequest { by: OPERATOR.to_owned(), request_id: new_request_id() };
         cluster.call_leader("brake release", Client::release_brake, request).await?;
@@ -128,14 +126,14 @@ async fn confirm_gone(
     }
 
     for node in &status.nodes {
-        if node.lifecycle() == Lifecycle::Lost && forgotten.contains(&node.instance_id) {
+        if node.lifecycle == Lifecycle::Lost && forgotten.contains(&node.instance) {
             let request = ConfirmTerminatedRequest {
-                instance_id: node.instance_id.clone(),
+                instance_id: node.instance.clone(),
                 by: OPERATOR.to_owned(),
                 request_id: new_request_id(),
             };
             cluster.call_leader("gone", Client::confirm_terminated, request).await?;
-            reporter.note(&format!("  confirmed that {} is gone", node.instance_id));
+            reporter.note(&format!("  confirmed that {} is gone", node.instance));
         }
     }
     Ok(())

@@ -10,7 +10,8 @@
 
 use std::time::Duration;
 
-use vp_proto::v1::{ResizePhase, ResizeRequest};
+use vp_proto::status::ResizePhase;
+use vp_proto::v1::ResizeRequest;
 
 use super::cloud::Cloud;
 use super::plan::Plan;
@@ -83,7 +84,7 @@ pub async fn find_first_password(deployment: &Deployment) -> Result<Option<Strin
 async fn recover(cloud: &Cloud, recovery: &Recovery) -> Result<(), DeployError> {
     // A leader that cannot write to S3 has left no trace in what the plan has read.
     let status = cloud.connect_to_cluster().await?.status().await;
-    if recovery.restore.is_some() && status.is_ok_and(|status| status.leader_id != 0) {
+    if recovery.restore.is_some() && status.is_ok_and(|status| status.leader.is_some()) {
         return Err(DeployError::with_advice(
             "a coordinator leads, so nothing is restored",
             "run `vpctl cloud up` again; if this repeats, the leader cannot write to its bucket",
@@ -150,7 +151,7 @@ async fn resize_groups(
     let is_resizing = |name: &str| {
         let group = status.groups.iter().find(|group| group.name == name);
         let resize = group.and_then(|group| group.resize.as_ref());
-        resize.is_some_and(|resize| resize.phase() != ResizePhase::Done)
+        resize.is_some_and(|resize| resize.phase != ResizePhase::Done)
     };
 
     for group in GROUPS {
@@ -195,8 +196,11 @@ async fn check_startup(
     let Cloud { deployment, reporter, .. } = cloud;
     let status = cluster.status().await.unwrap_or_default();
     let has_joined = |id: &String| {
-        status.nodes.iter().any(|node| node.instance_id == *id)
-            || status.coordinators.iter().any(|coordinator| coordinator.instance_id == *id)
+        status.nodes.iter().any(|node| node.instance == *id)
+            || status
+                .coordinators
+                .iter()
+                .any(|coordinator| coordinator.instance.as_ref() == Some(id))
     };
     let instances = deployment.compute.instances_of(&deployment.names.cluster).await?;
     for instance in instances.iter().filter(|instance| !has_joined(&instance.id)) {

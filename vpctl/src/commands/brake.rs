@@ -1,21 +1,21 @@
 //! `brake` shows or releases the brake, which stops replacing nodes if too many fall silent.
 
 use vp_deploy::cluster::{Client, Cluster, new_request_id};
+use vp_proto::status::BrakeStatus;
 use vp_proto::v1::{ReleaseBrakeRequest, ShowBrakeRequest};
 
 use super::mutations::{find_operator_name, print_accepted};
 use crate::arguments::BrakeCommand;
 use crate::failure::Exit;
 use crate::terminal::{Screen, Style};
-use crate::view::{self, model::Brake};
+use crate::view;
 
 /// Shows the brake, or releases it for the nodes that are silent now.
 pub async fn run(cluster: &Cluster, screen: &Screen, command: BrakeCommand) -> Exit {
     match command {
         BrakeCommand::Show => {
-            let raw =
-                cluster.call_leader("brake show", Client::show_brake, ShowBrakeRequest {}).await?;
-            let brake = Brake::from(raw);
+            let brake =
+                cluster.query("brake show", Client::show_brake, ShowBrakeRequest {}).await?;
             view::show(screen, &brake, &render(&brake, screen))
         }
         BrakeCommand::Release { by } => {
@@ -28,7 +28,7 @@ pub async fn run(cluster: &Cluster, screen: &Screen, command: BrakeCommand) -> E
     }
 }
 
-fn render(brake: &Brake, screen: &Screen) -> String {
+fn render(brake: &BrakeStatus, screen: &Screen) -> String {
     let state = if brake.closed { "ON" } else { "OFF" };
     let reason = brake.reason.as_deref().unwrap_or("silent nodes are replaced");
     let mut text = format!("{}  {reason}\n", screen.paint(Style::Bold, state));
@@ -52,18 +52,10 @@ fn render(brake: &Brake, screen: &Screen) -> String {
 mod tests {
     use super::*;
 
-    fn brake(is_on: bool) -> Brake {
+    fn brake(is_on: bool) -> BrakeStatus {
         let silent = if is_on { vec!["i-1".to_owned(), "i-2".to_owned()] } else { Vec::new() };
         let reason = is_on.then(|| "3 of 5 nodes of the cluster fell silent together".to_owned());
-        Brake {
-            closed: is_on,
-            reason,
-            silent,
-            released_by: None,
-            released_unix_ms: None,
-            released: Vec::new(),
-            gates: Vec::new(),
-        }
+        BrakeStatus { closed: is_on, reason, silent, ..BrakeStatus::default() }
     }
 
     #[test]

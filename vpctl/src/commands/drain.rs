@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
-use vp_deploy::cluster::groups::Gate;
 use vp_deploy::cluster::{Client, Cluster, new_request_id};
-use vp_proto::v1::{DrainRequest, PlanReport};
+use vp_proto::status::{Gate, PlanReport};
+use vp_proto::v1::DrainRequest;
 
 use super::mutations::{find_node, print_accepted};
 use crate::arguments::DrainArguments;
@@ -50,9 +50,8 @@ async fn wait_until_empty(
     loop {
         // Errors are ignored, because the leader may be changing.
         if let Ok(status) = cluster.status().await {
-            let node = status.nodes.iter().filter(|node| node.instance_id == instance);
-            let remaining: Vec<String> =
-                node.flat_map(|node| &node.slots).map(ToString::to_string).collect();
+            let node = status.nodes.iter().filter(|node| node.instance == instance);
+            let remaining: Vec<String> = node.flat_map(|node| &node.slots).cloned().collect();
             if remaining.is_empty() {
                 bar.finish_and_clear();
                 screen.note(&format!("{instance} has no slots any more"));
@@ -100,10 +99,10 @@ async fn wait_until_empty(
 /// Says why these slots cannot move now, with one line for each gate in the leader's plan.
 fn describe_blocked_moves(plan: &PlanReport, slots: &[String]) -> Vec<String> {
     let gates = plan.gates.iter().filter(|gate| slots.contains(&gate.subject));
-    let line = |Gate { subject, blocked_by, unblocked_when, .. }| {
+    let line = |Gate { subject, blocked_by, unblocked_when, .. }: &Gate| {
         format!("{subject} cannot move now: {blocked_by}. It waits until {unblocked_when}")
     };
-    gates.cloned().map(Gate::from).map(line).collect()
+    gates.map(line).collect()
 }
 
 /// Whether no other node can take any of these slots, so that the drain needs a new instance.
@@ -115,16 +114,15 @@ fn lacks_target(plan: &PlanReport, slots: &[String]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-    use vp_proto::v1;
-
     use super::*;
 
     #[test]
     fn a_drain_shows_what_blocks_its_own_slots() {
-        let gate = |subject: &str| {
-            v1::Gate { subject: subject.to_owned(), ..Default::default() }
-                .with_json(json!({"reason": "nodes_joining"}))
+        let gate = |subject: &str| Gate {
+            subject: subject.to_owned(),
+            blocked_by: "nodes are still joining".to_owned(),
+            unblocked_when: "no node has joined for two seconds".to_owned(),
+            ..Gate::default()
         };
         let plan =
             PlanReport { gates: vec![gate("kafka-1"), gate("kafka-2")], ..Default::default() };
@@ -138,7 +136,7 @@ mod tests {
 
     #[test]
     fn a_drain_ends_when_no_slot_has_another_node() {
-        let gate = |subject: &str, reason: &str| v1::Gate {
+        let gate = |subject: &str, reason: &str| Gate {
             subject: subject.to_owned(),
             reason: reason.to_owned(),
             ..Default::default()

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use vp_common::clock::moment;
 use vp_deploy::cluster::Cluster;
+use vp_proto::status::Event;
 
 use crate::arguments::Format;
 use crate::failure::{Exit, Failure};
 use crate::terminal::{Screen, Style, until_ctrl_c};
-use crate::view::model::Event;
 use crate::view::to_json_line;
 
 /// The delay before a broken stream is opened again.
@@ -57,7 +57,7 @@ async fn stream_once(
         Failure::Refused(format!("the event stream broke: {}", status.message()))
     };
 
-    while let Some(event) = stream.message().await.map_err(to_failure)?.map(Event::from) {
+    while let Some(event) = stream.message().await.map_err(to_failure)? {
         if event.revision == last_revision && already_printed > 0 {
             already_printed -= 1;
             continue;
@@ -99,26 +99,20 @@ fn choose_style(kind: &str) -> Style {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
-
-    fn assigned(unix_ms: u64, node: &str) -> Event {
-        let event = vp_proto::v1::Event {
-            revision: 41,
-            unix_ms,
-            subject: "kafka-2".to_owned(),
-            ..Default::default()
-        };
-        Event::from(
-            event.with_json(json!({"kind": "slot_assigned", "node": node, "generation": 41})),
-        )
-    }
 
     #[test]
     fn an_event_is_one_line() {
+        let event = Event {
+            revision: 41,
+            unix_ms: 1_795_464_904_123,
+            kind: "slot_assigned".to_owned(),
+            subject: "kafka-2".to_owned(),
+            detail: "to i-1, generation 41".to_owned(),
+            ..Event::default()
+        };
         let expected = "2026-11-23 20:15:04.123     41  slot_assigned        kafka-2              \
                       to i-1, generation 41";
-        assert_eq!(render(&assigned(1_795_464_904_123, "i-1"), &Screen::plain()), expected);
+        assert_eq!(render(&event, &Screen::plain()), expected);
     }
 }

@@ -2,25 +2,26 @@
 
 use serde_json::json;
 use vp_common::clock::moment;
-use vp_deploy::cluster::groups::Gate;
 use vp_deploy::cluster::{Client, Cluster};
-use vp_proto::v1::{ExplainGroupRequest, ExplainRequest, LastExit, PodStatus, SlotRef};
+use vp_proto::status::{
+    Event, Explanation, Gate, GroupExplanation, LastExit, PlanReport, PodStatus,
+};
+use vp_proto::v1::{ExplainGroupRequest, ExplainRequest, SlotRef};
 
 use super::events;
 use crate::arguments::GROUPS;
 use crate::failure::{Exit, Failure};
 use crate::terminal::{Screen, Style};
-use crate::view::model::{Event, Explanation, GroupExplanation, Plan};
 use crate::view::table::Table;
 use crate::view::{self, groups, render_lines, status};
 
 /// Prints the plan and the gates.
 pub async fn show_plan(cluster: &Cluster, screen: &Screen) -> Exit {
-    let plan = Plan::from(cluster.plan().await?);
+    let plan = cluster.plan().await?;
     view::show(screen, &plan, &render_plan(&plan, screen))
 }
 
-fn render_plan(plan: &Plan, screen: &Screen) -> String {
+fn render_plan(plan: &PlanReport, screen: &Screen) -> String {
     let actions = match (plan.actions.is_empty(), plan.gates.is_empty()) {
         (true, true) => "  nothing to do: everything is as specified\n".to_owned(),
         (true, false) => "  nothing can be done now\n".to_owned(),
@@ -67,8 +68,7 @@ pub async fn explain(cluster: &Cluster, screen: &Screen, name: &str) -> Exit {
 
 async fn explain_group(cluster: &Cluster, screen: &Screen, name: &str) -> Exit {
     let request = ExplainGroupRequest { group: name.to_owned() };
-    let raw = cluster.call_leader("explain", Client::explain_group, request).await?;
-    let explanation = GroupExplanation::from(raw);
+    let explanation = cluster.query("explain", Client::explain_group, request).await?;
 
     let GroupExplanation { group, sentences, history: events } = &explanation;
     let text = [
@@ -93,8 +93,7 @@ fn render_history(events: &[Event], screen: &Screen) -> String {
 
 async fn explain_slot(cluster: &Cluster, screen: &Screen, name: &str) -> Exit {
     let request = ExplainRequest { slot: Some(parse_slot(name)?) };
-    let explanation =
-        Explanation::from(cluster.call_leader("explain", Client::explain, request).await?);
+    let explanation = cluster.query("explain", Client::explain, request).await?;
     view::show(screen, &explanation, &render_explanation(&explanation, screen))
 }
 
@@ -154,8 +153,6 @@ pub fn parse_slot(name: &str) -> Result<SlotRef, Failure> {
 
 #[cfg(test)]
 mod tests {
-    use vp_proto::v1;
-
     use super::*;
 
     #[test]
@@ -175,7 +172,7 @@ mod tests {
             end: "exited with code 1".to_owned(),
             log: vec!["one".to_owned(), "two".to_owned()],
         });
-        let explanation = Explanation::from(v1::Explanation { last_exit, ..Default::default() });
+        let explanation = Explanation { last_exit, ..Default::default() };
         let expected = "\nLAST EXIT\n  2026-11-23 20:15:04.123  its process on i-1 exited with \
                       code 1\n  | one\n  | two\n";
         assert_eq!(render_explanation(&explanation, &Screen::plain()), expected);
@@ -183,7 +180,7 @@ mod tests {
 
     #[test]
     fn an_empty_plan_prints_a_sentence() {
-        let plan = Plan { revision: 9, actions: vec![], gates: vec![] };
+        let plan = PlanReport { revision: 9, actions: vec![], gates: vec![] };
         assert_eq!(
             render_plan(&plan, &Screen::plain()),
             "PLAN  at revision 9\n  nothing to do: everything is as specified\n"
@@ -192,11 +189,13 @@ mod tests {
 
     #[test]
     fn a_gate_is_printed_with_what_would_meet_it() {
-        let gate = Gate::from(
-            v1::Gate { subject: "kafka-2".to_owned(), ..Default::default() }
-                .with_json(json!({"reason": "nodes_joining"})),
-        );
-        let plan = Plan { revision: 9, actions: vec![], gates: vec![gate] };
+        let gate = Gate {
+            subject: "kafka-2".to_owned(),
+            blocked_by: "nodes are still joining".to_owned(),
+            unblocked_when: "no node has joined for two seconds".to_owned(),
+            ..Gate::default()
+        };
+        let plan = PlanReport { revision: 9, actions: vec![], gates: vec![gate] };
         let expected = "PLAN  at revision 9\n  nothing can be done now\n\n\
                       WAITING\n  BLOCKED  BY                       UNTIL\n\
                       \x20 kafka-2  nodes are still joining  no node has joined for two seconds\n";

@@ -8,7 +8,7 @@ use vp_common::kubernetes::{self, API_SERVER};
 use vp_common::ports::KUBE_APISERVER_PORT;
 use vp_deploy::cluster::Cluster;
 use vp_pki::credentials::{CERTIFICATE, KEY};
-use vp_proto::v1::{ClusterStatus, Phase};
+use vp_proto::status::{ClusterStatus, Phase, SlotStatus};
 
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
@@ -52,25 +52,20 @@ pub async fn find_public_server(cluster: &Cluster, compute: &Compute) -> Result<
 
 /// Returns the id of an instance with a healthy API server.
 fn find_healthy_server(status: &ClusterStatus) -> Option<&str> {
-    let is_server = |slot: &&vp_proto::v1::SlotStatus| {
-        slot.slot.as_ref().is_some_and(|slot| slot.role == API_SERVER)
-            && slot.phase() == Phase::Healthy
-    };
-    Some(&status.slots.iter().find(is_server)?.instance_id)
+    let is_server = |slot: &&SlotStatus| slot.role == API_SERVER && slot.phase == Phase::Healthy;
+    status.slots.iter().find(is_server)?.instance.as_deref()
 }
 
 #[cfg(test)]
 mod tests {
-    use vp_proto::v1::{SlotRef, SlotStatus};
-
     use super::*;
 
     #[test]
     fn the_address_is_that_of_a_healthy_api_server() {
         let slot = |index, phase: Phase| SlotStatus {
-            slot: Some(SlotRef { role: API_SERVER.to_owned(), index }),
-            instance_id: format!("i-{index}"),
-            phase: phase.into(),
+            role: API_SERVER.to_owned(),
+            instance: Some(format!("i-{index}")),
+            phase,
             ..SlotStatus::default()
         };
         let slots = vec![slot(1, Phase::Starting), slot(2, Phase::Healthy)];

@@ -5,9 +5,10 @@ use std::path::Path;
 
 use serde_json::json;
 use vp_deploy::cluster::{Client, Cluster, new_request_id};
+use vp_proto::status::ClusterStatus;
 use vp_proto::v1::{
-    Accepted, ApplyRequest, ClusterStatus, ConfirmTerminatedRequest, CordonRequest, MoveRequest,
-    ResetSlotRequest, ScaleGroupRequest, ScaleRequest,
+    Accepted, ApplyRequest, ConfirmTerminatedRequest, CordonRequest, MoveRequest, ResetSlotRequest,
+    ScaleGroupRequest, ScaleRequest,
 };
 
 use super::explain::{add_pod_advice, parse_slot};
@@ -120,15 +121,15 @@ pub fn find_operator_name(by: Option<String>) -> Result<String, Failure> {
 /// Finds a node by its id, an unambiguous prefix of it, or its address.
 pub fn find_node(status: &ClusterStatus, name: &str) -> Result<String, Failure> {
     if let Some(node) =
-        status.nodes.iter().find(|node| node.instance_id == name || node.address == name)
+        status.nodes.iter().find(|node| node.instance == name || node.address == name)
     {
-        return Ok(node.instance_id.clone());
+        return Ok(node.instance.clone());
     }
 
     let mut matches =
-        status.nodes.iter().filter(|node| !name.is_empty() && node.instance_id.starts_with(name));
+        status.nodes.iter().filter(|node| !name.is_empty() && node.instance.starts_with(name));
     match (matches.next(), matches.next()) {
-        (Some(node), None) => Ok(node.instance_id.clone()),
+        (Some(node), None) => Ok(node.instance.clone()),
         (Some(_), Some(_)) => Err(Failure::Usage(format!(
             "the ids of several nodes begin with {name:?}: use a longer prefix"
         ))),
@@ -138,14 +139,14 @@ pub fn find_node(status: &ClusterStatus, name: &str) -> Result<String, Failure> 
 
 #[cfg(test)]
 mod tests {
-    use vp_proto::v1::NodeStatus;
+    use vp_proto::status::NodeStatus;
 
     use super::*;
 
     #[test]
     fn a_node_is_found_by_id_unique_prefix_or_address() {
         let node = |id: &str, address: &str| NodeStatus {
-            instance_id: id.to_owned(),
+            instance: id.to_owned(),
             address: address.to_owned(),
             ..Default::default()
         };

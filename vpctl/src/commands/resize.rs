@@ -59,9 +59,9 @@ pub async fn run(
 /// the leader would record a resize and wait for its launch templates for ever.
 async fn find_stack(context: &Context, cluster: &Cluster) -> Result<ClusterStack, Failure> {
     let status = cluster.status().await?;
-    let coordinators = status.coordinators.iter().map(|coordinator| &coordinator.instance_id);
-    let ids = coordinators.chain(status.nodes.iter().map(|node| &node.instance_id));
-    let instances: Vec<String> = ids.filter(|id| !id.is_empty()).cloned().collect();
+    let coordinators = status.coordinators.iter().flat_map(|coordinator| &coordinator.instance);
+    let ids = coordinators.chain(status.nodes.iter().map(|node| &node.instance));
+    let instances: Vec<String> = ids.cloned().collect();
 
     let unusable = |reason: String| {
         Failure::with_advice(

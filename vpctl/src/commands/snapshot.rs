@@ -8,7 +8,8 @@ use vp_common::clock::moment;
 use vp_common::snapshot;
 use vp_deploy::cluster::{Client, Cluster};
 use vp_deploy::{DeployError, SnapshotFile};
-use vp_proto::v1::{ClusterStatus, SaveSnapshotRequest, SavedSnapshot};
+use vp_proto::status::ClusterStatus;
+use vp_proto::v1::{SaveSnapshotRequest, SavedSnapshot};
 use vp_store::ClusterStore;
 
 use crate::arguments::SnapshotCommand;
@@ -150,8 +151,7 @@ async fn restore(
 }
 
 fn check_restore_is_safe(status: &ClusterStatus) -> Result<(), Failure> {
-    let leader = status.leader_id;
-    if leader != 0 {
+    if let Some(leader) = status.leader {
         return Err(Failure::with_advice(
             format!("coordinator {leader} leads: a restore would lose acknowledged changes"),
             "`vpctl status` shows what is wrong; \

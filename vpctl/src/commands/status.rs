@@ -2,23 +2,34 @@
 
 use std::time::Duration;
 
+use serde_json::json;
 use vp_deploy::cluster::Cluster;
-use vp_proto::v1::ClusterStatus;
+use vp_proto::status::{ClusterStatus, Health};
 
 use crate::arguments::Format;
-use crate::failure::{EXIT_FAILED, Exit, Failure};
+use crate::failure::{
+    EXIT_DEGRADED, EXIT_FAILED, EXIT_NO_TOLERANCE, EXIT_QUORUM_LOST, Exit, Failure,
+};
 use crate::terminal::{Screen, until_ctrl_c};
-use crate::view::{self, model};
+use crate::view;
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Prints the status, and returns the exit code for the cluster's health.
 pub async fn show(cluster: &Cluster, screen: &Screen) -> Exit {
-    let raw = cluster.status().await?;
-    let exit_code = model::to_exit_code(raw.health());
-    let status = model::Status::from(raw);
+    let status = cluster.status().await?;
     view::show(screen, &status, &view::overview::render(&status, screen))?;
-    Ok(exit_code)
+    Ok(to_exit_code(status.health))
+}
+
+/// Returns the exit code of `vpctl status`. An unknown health counts as degraded.
+pub fn to_exit_code(health: Health) -> u8 {
+    match health {
+        Health::Healthy => 0,
+        Health::Degraded | Health::Unknown => EXIT_DEGRADED,
+        Health::NoTolerance => EXIT_NO_TOLERANCE,
+        Health::QuorumLost => EXIT_QUORUM_LOST,
+    }
 }
 
 /// Prints the status repeatedly until Ctrl-C; returns the last exit code.
@@ -31,8 +42,7 @@ pub async fn watch(cluster: &Cluster, screen: &Screen) -> Exit {
         loop {
             ticks.tick().await;
             let response = cluster.status().await.map_err(Failure::from);
-            exit_code =
-                response.as_ref().map_or(EXIT_FAILED, |raw| model::to_exit_code(raw.health()));
+            exit_code = response.as_ref().map_or(EXIT_FAILED, |status| to_exit_code(status.health));
             refresh(response, screen)?;
         }
     };
@@ -40,7 +50,7 @@ pub async fn watch(cluster: &Cluster, screen: &Screen) -> Exit {
 }
 
 fn refresh(response: Result<ClusterStatus, Failure>, screen: &Screen) -> Result<(), Failure> {
-    match response.map(model::Status::from) {
+    match response {
         // Each status is one line and errors go to standard error, so that a script can read the
         // stream.
         Ok(status) if screen.format == Format::Json => {
@@ -54,12 +64,12 @@ fn refresh(response: Result<ClusterStatus, Failure>, screen: &Screen) -> Result<
 }
 
 pub async fn list_coordinators(cluster: &Cluster, screen: &Screen) -> Exit {
-    let coordinators = model::Status::from(cluster.status().await?).coordinators;
+    let coordinators = cluster.status().await?.coordinators;
     view::show(screen, &coordinators, &view::status::render_coordinators(&coordinators, screen))
 }
 
 pub async fn list_nodes(cluster: &Cluster, screen: &Screen) -> Exit {
-    let status = model::Status::from(cluster.status().await?);
+    let status = cluster.status().await?;
     let table = view::overview::render_all_nodes(&status.nodes, screen);
     let text = if table.is_empty() { "no node has joined yet\n" } else { &table };
     view::show(screen, &status.nodes, text)
@@ -67,9 +77,9 @@ pub async fn list_nodes(cluster: &Cluster, screen: &Screen) -> Exit {
 
 /// Prints the services and their slots.
 pub async fn list_roles(cluster: &Cluster, screen: &Screen) -> Exit {
-    let status = model::Status::from(cluster.status().await?);
-    let roles = model::Roles { services: status.services, slots: status.slots };
-    let services = view::status::render_services(&roles.services, screen);
-    let slots = view::status::render_slots(&roles.slots, screen, screen.format == Format::Wide);
+    let status = cluster.status().await?;
+    let services = view::status::render_services(&status.services, screen);
+    let slots = view::status::render_slots(&status.slots, screen, screen.format == Format::Wide);
+    let roles = json!({"services": status.services, "slots": status.slots});
     view::show(screen, &roles, &format!("{services}\n{slots}"))
 }

@@ -1,6 +1,6 @@
 //! Renders the lines of instance groups in `status`.
 
-use vp_deploy::cluster::groups::{Group, Phase};
+use vp_proto::status::{GroupStatus, ResizePhase};
 
 use super::layout::{self, COLUMNS};
 use super::table::Cell;
@@ -11,7 +11,7 @@ use crate::terminal::{Screen, Style};
 const NOTE_LINES: usize = 2;
 
 /// Returns a line such as `4 ready, 2 booting, 1 leaving  (1..8, c7a.4xlarge)`.
-fn summarize(group: &Group, has_reports: bool) -> String {
+fn summarize(group: &GroupStatus, has_reports: bool) -> String {
     let mut counts = vec![format!("{} ready", group.ready)];
     let changing =
         [(group.unhealthy, "unhealthy"), (group.booting, "booting"), (group.leaving, "leaving")];
@@ -35,24 +35,26 @@ fn summarize(group: &Group, has_reports: bool) -> String {
     format!("{}  ({settings})", counts.join(", "))
 }
 
-fn describe_resize(group: &Group) -> Option<Cell> {
+fn describe_resize(group: &GroupStatus) -> Option<Cell> {
     let resize = group.resize.as_ref()?;
     let target = resize.describe_target();
     let progress = resize.describe_progress();
     match resize.phase {
-        Phase::Running => Some(Cell::new(Style::Plain, format!("resize to {target}: {progress}"))),
-        Phase::Halted => {
+        ResizePhase::Running => {
+            Some(Cell::new(Style::Plain, format!("resize to {target}: {progress}")))
+        }
+        ResizePhase::Halted => {
             let reason = resize.halt.as_deref().unwrap_or_default();
             Some(Cell::new(
                 Style::Bad,
                 format!("resize to {target} has halted, {progress}: {reason}"),
             ))
         }
-        Phase::Done | Phase::Unknown => None,
+        ResizePhase::Done | ResizePhase::Unknown => None,
     }
 }
 
-fn describe_missing_demand(group: &Group) -> Option<Cell> {
+fn describe_missing_demand(group: &GroupStatus) -> Option<Cell> {
     if group.name != "workers" || group.demand.is_some() {
         return None;
     }
@@ -65,10 +67,10 @@ fn describe_missing_demand(group: &Group) -> Option<Cell> {
 
 /// Renders each group as one line with notes below it. `has_reports` says whether the status came
 /// from the leader, which alone knows the nodes' states.
-pub fn render(groups: &[Group], has_reports: bool, screen: &Screen) -> Vec<String> {
+pub fn render(groups: &[GroupStatus], has_reports: bool, screen: &Screen) -> Vec<String> {
     let width = groups.iter().map(|group| group.name.len()).max().unwrap_or(0);
     let indent = " ".repeat(width + 4);
-    let render_group = |group: &Group| {
+    let render_group = |group: &GroupStatus| {
         let mut text = format!("  {:<width$}  {}\n", group.name, summarize(group, has_reports));
         let demand_note = describe_missing_demand(group).filter(|_| has_reports);
         for note in describe_resize(group).into_iter().chain(demand_note) {

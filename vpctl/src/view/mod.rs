@@ -2,7 +2,6 @@
 
 pub mod groups;
 pub mod layout;
-pub mod model;
 pub mod overview;
 pub mod status;
 pub mod steps;

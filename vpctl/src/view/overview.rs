@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 
 use vp_common::kubernetes;
+use vp_proto::status::{ClusterStatus, Lifecycle, NodeStatus, Phase, ServiceStatus, SlotStatus};
 
 use super::groups;
 use super::layout::{self, COLUMNS, Entry, Section};
-use super::model::{Node, Service, Slot, Status};
 use super::status::{self, Titles};
 use super::table::{Cell, Table};
 use super::units::format_duration;
@@ -28,7 +28,7 @@ const ENTRY_LINES: usize = 3;
 const MAX_NAMES: usize = 3;
 
 /// Renders the status on one screen or, in the wide format, completely.
-pub fn render(status: &Status, screen: &Screen) -> String {
+pub fn render(status: &ClusterStatus, screen: &Screen) -> String {
     if screen.format == Format::Wide {
         return status::render_wide(status, screen);
     }
@@ -41,7 +41,7 @@ pub fn render(status: &Status, screen: &Screen) -> String {
 }
 
 /// Makes all sections, with at most `entry_lines` lines for each alarm and row.
-fn lay_out(status: &Status, entry_lines: usize, screen: &Screen) -> Vec<Section> {
+fn lay_out(status: &ClusterStatus, entry_lines: usize, screen: &Screen) -> Vec<Section> {
     let titles = Titles { screen };
     let (reasons, others) = status.reasons.split_at(status.reasons.len().min(MAX_REASONS));
     let mut sections = vec![Section {
@@ -90,7 +90,7 @@ fn lay_out_table(
     Section { head, entries: entries.collect(), ..Section::default() }
 }
 
-fn lay_out_coordinators(status: &Status, screen: &Screen) -> Section {
+fn lay_out_coordinators(status: &ClusterStatus, screen: &Screen) -> Section {
     let unreachable = status.coordinators.iter().filter(|coordinator| !coordinator.reachable).map(
         |coordinator| {
             let state = status::describe_coordinator(coordinator).text;
@@ -109,8 +109,8 @@ fn lay_out_coordinators(status: &Status, screen: &Screen) -> Section {
     }
 }
 
-fn lay_out_groups(status: &Status, screen: &Screen) -> Section {
-    let texts = groups::render(&status.groups, status.has_reports, screen);
+fn lay_out_groups(status: &ClusterStatus, screen: &Screen) -> Section {
+    let texts = groups::render(&status.groups, status.has_reports(), screen);
     if texts.is_empty() {
         return Section::default();
     }
@@ -121,13 +121,16 @@ fn lay_out_groups(status: &Status, screen: &Screen) -> Section {
 }
 
 /// Turns `kafka-2` into `kafka`. A name without an index, as a pod may have, stays as it is.
-fn strip_index(name: &str) -> &str {
-    super::model::split_slot_name(name).0
+pub fn strip_index(name: &str) -> &str {
+    match name.rsplit_once('-') {
+        Some((role, index)) if index.parse::<u32>().is_ok() => role,
+        _ => name,
+    }
 }
 
 /// Lists what runs on a node, each under the name that `label` gives it. Kubernetes comes once, and
 /// last.
-fn list_workloads<'a>(node: &'a Node, label: fn(&'a str) -> &'a str) -> Vec<&'a str> {
+fn list_workloads<'a>(node: &'a NodeStatus, label: fn(&'a str) -> &'a str) -> Vec<&'a str> {
     let workloads = node.slots.iter().chain(&node.pods).map(String::as_str);
     let (parts, others): (Vec<_>, Vec<_>) =
         workloads.partition(|name| kubernetes::PARTS.contains(&strip_index(name)));
@@ -146,7 +149,7 @@ struct NodeState<'a> {
     style: Style,
 }
 
-fn classify(node: &Node) -> NodeState<'_> {
+fn classify(node: &NodeStatus) -> NodeState<'_> {
     // The termination of an empty node that is leaving is not a failure.
     if node.leaving.is_some() && (!is_gone(node) || node.slots.is_empty()) {
         return NodeState { word: "leaving", style: Style::Plain };
@@ -166,12 +169,12 @@ fn classify(node: &Node) -> NodeState<'_> {
     NodeState { word, style }
 }
 
-fn is_gone(node: &Node) -> bool {
-    matches!(node.lifecycle.as_str(), "lost" | "fenced")
+fn is_gone(node: &NodeStatus) -> bool {
+    matches!(node.lifecycle, Lifecycle::Lost | Lifecycle::Fenced)
 }
 
 /// Lists what runs on a node, after the facts that its [`NodeState`] leaves out.
-fn describe_node(node: &Node) -> String {
+fn describe_node(node: &NodeStatus) -> String {
     let mut parts = Vec::new();
     if let Some(reason) = status::format_leave_reason(node) {
         parts.push(format!("({reason})"));
@@ -188,12 +191,12 @@ fn describe_node(node: &Node) -> String {
 
 /// Renders every node with its address, for `vpctl nodes`. Groups are headings, because there is no
 /// room for another column.
-pub fn render_all_nodes(nodes: &[Node], screen: &Screen) -> String {
+pub fn render_all_nodes(nodes: &[NodeStatus], screen: &Screen) -> String {
     if screen.format == Format::Wide {
         return status::render_nodes(nodes, screen);
     }
 
-    let rows: Vec<Vec<&Node>> = nodes.iter().map(|node| vec![node]).collect();
+    let rows: Vec<Vec<&NodeStatus>> = nodes.iter().map(|node| vec![node]).collect();
     let mut rows = build_node_table(&rows, true).wrap(screen, usize::MAX).into_iter();
     let mut text = rows.next().unwrap_or_default();
     let mut group_above = "";
@@ -207,14 +210,19 @@ pub fn render_all_nodes(nodes: &[Node], screen: &Screen) -> String {
     text
 }
 
-fn lay_out_nodes(title: String, nodes: &[Node], entry_lines: usize, screen: &Screen) -> Section {
+fn lay_out_nodes(
+    title: String,
+    nodes: &[NodeStatus],
+    entry_lines: usize,
+    screen: &Screen,
+) -> Section {
     let kinds: Vec<_> =
         nodes.iter().map(|node| (classify(node).word, list_workloads(node, strip_index))).collect();
     let mut rows = Vec::new();
     let mut shared = Vec::new();
     for (index, (node, kind)) in nodes.iter().zip(&kinds).enumerate() {
         let similar = nodes.iter().zip(&kinds).filter(|(_, other)| *other == kind);
-        let similar: Vec<&Node> = similar.map(|(node, _)| node).collect();
+        let similar: Vec<&NodeStatus> = similar.map(|(node, _)| node).collect();
         if similar.len() <= MAX_SIMILAR {
             rows.push(vec![node]);
         } else if !kinds[..index].contains(kind) {
@@ -228,7 +236,10 @@ fn lay_out_nodes(title: String, nodes: &[Node], entry_lines: usize, screen: &Scr
 }
 
 /// Each row has one node, or several similar ones.
-fn build_node_table<'a>(rows: &'a [Vec<&'a Node>], with_address: bool) -> Table<'a, Vec<&'a Node>> {
+fn build_node_table<'a>(
+    rows: &'a [Vec<&'a NodeStatus>],
+    with_address: bool,
+) -> Table<'a, Vec<&'a NodeStatus>> {
     Table::indented(rows)
         .column("ZONE", |row| {
             let zones: BTreeSet<_> = row.iter().map(|node| &node.zone).collect();
@@ -248,22 +259,25 @@ fn build_node_table<'a>(rows: &'a [Vec<&'a Node>], with_address: bool) -> Table<
         })
 }
 
-fn cpu_percent(node: &Node) -> Option<u128> {
+fn cpu_percent(node: &NodeStatus) -> Option<u128> {
     Some(node.cpu_used_permille?.div_ceil(10).into())
 }
 
-fn memory_percent(node: &Node) -> Option<u128> {
+fn memory_percent(node: &NodeStatus) -> Option<u128> {
     let total = node.memory_total_bytes.filter(|total| *total > 0)?;
     Some((u128::from(node.memory_used_bytes?) * 100).div_ceil(total.into()))
 }
 
-fn format_mean_percent(nodes: &[&Node], percent: fn(&Node) -> Option<u128>) -> Option<String> {
+fn format_mean_percent(
+    nodes: &[&NodeStatus],
+    percent: fn(&NodeStatus) -> Option<u128>,
+) -> Option<String> {
     let alive = nodes.iter().filter(|node| !is_gone(node));
     let known: Vec<u128> = alive.filter_map(|node| percent(node)).collect();
     Some(format!("{} %", known.iter().sum::<u128>().checked_div(known.len() as u128)?))
 }
 
-fn lay_out_services(status: &Status, entry_lines: usize, screen: &Screen) -> Section {
+fn lay_out_services(status: &ClusterStatus, entry_lines: usize, screen: &Screen) -> Section {
     let (parts, mut services): (Vec<_>, Vec<_>) = status
         .services
         .iter()
@@ -285,21 +299,21 @@ fn lay_out_services(status: &Status, entry_lines: usize, screen: &Screen) -> Sec
 }
 
 /// Merges the parts of Kubernetes into one service, which is as good as the worst part it needs.
-fn merge_kubernetes(parts: &[Service]) -> Option<Service> {
+fn merge_kubernetes(parts: &[ServiceStatus]) -> Option<ServiceStatus> {
     let needed = || parts.iter().filter(|part| part.wanted > 0 && part.role != kubernetes::ADDONS);
-    Some(Service {
+    Some(ServiceStatus {
         role: kubernetes::NAME.to_owned(),
         wanted: parts.iter().map(|part| part.wanted).sum(),
         placed: parts.iter().map(|part| part.placed).sum(),
         healthy: parts.iter().map(|part| part.healthy).sum(),
         tolerates: needed().map(|part| part.tolerates).min()?,
         serving: needed().map(|part| part.serving).min()?,
-        fencing: String::new(),
+        ..ServiceStatus::default()
     })
 }
 
 /// Describes the slots and pods of a service that are moving or unhealthy, grouped by state.
-fn describe_problems(status: &Status, service: &str) -> String {
+fn describe_problems(status: &ClusterStatus, service: &str) -> String {
     let belongs = |role: &str| {
         if kubernetes::PARTS.contains(&role) {
             service == kubernetes::NAME
@@ -332,7 +346,7 @@ fn describe_problems(status: &Status, service: &str) -> String {
     merged.iter().map(Problem::describe).collect::<Vec<_>>().join("; ")
 }
 
-fn find_slot_problem<'a>(status: &Status, slot: &'a Slot) -> Option<Problem<'a>> {
+fn find_slot_problem<'a>(status: &ClusterStatus, slot: &'a SlotStatus) -> Option<Problem<'a>> {
     let node = status.nodes.iter().find(|node| slot.instance.as_ref() == Some(&node.instance));
 
     let mut message = "";
@@ -342,10 +356,10 @@ fn find_slot_problem<'a>(status: &Status, slot: &'a Slot) -> Option<Problem<'a>>
         Some(node) if slot.releasing && node.leaving.is_some() => "on a leaving node",
         _ if slot.releasing => "moving",
         // A follower knows no phases.
-        _ if slot.phase == "healthy" || !status.has_reports => return None,
+        _ if slot.phase == Phase::Healthy || !status.has_reports() => return None,
         _ => {
             message = &slot.message;
-            &slot.phase
+            slot.phase.as_str()
         }
     };
     Some(Problem { names: vec![&slot.slot], state, message })

@@ -1,6 +1,8 @@
 //! Tests the one-screen status of healthy and troubled clusters.
 
-use vp_proto::v1;
+use vp_proto::status::{
+    CoordinatorStatus, Demand, GroupStatus, Health, Launch, PodStatus, ResizePhase, ResizeStatus,
+};
 
 use super::*;
 
@@ -30,51 +32,55 @@ fn zone(node: usize) -> String {
 
 /// Three nodes with the default spec, and `workers` more. The nodes in `lost` have just been lost:
 /// slots with a quorum wait there, the others have no node.
-fn region(workers: usize, lost: &[usize]) -> v1::ClusterStatus {
-    let mut raw = v1::ClusterStatus {
+fn region(workers: usize, lost: &[usize]) -> ClusterStatus {
+    let mut status = ClusterStatus {
         cluster: "demo".to_owned(),
         revision: 412,
         term: 3,
-        leader_id: 1,
-        health: if lost.is_empty() { v1::Health::Healthy } else { v1::Health::NoTolerance }.into(),
+        leader: Some(1),
+        health: if lost.is_empty() { Health::Healthy } else { Health::NoTolerance },
         ..Default::default()
     };
 
-    raw.coordinators.extend((0..3).map(|position| v1::CoordinatorStatus {
+    status.coordinators.extend((0..3).map(|position| CoordinatorStatus {
         id: position as u64 + 1,
         address: format!("10.120.{}.10:7400", position + 1),
         zone: zone(position),
-        instance_id: instance(900 + position),
+        instance: Some(instance(900 + position)),
         leader: position == 0,
         reachable: true,
         ..Default::default()
     }));
 
     let all_nodes: Vec<usize> = (0..3 + workers).collect();
-    raw.nodes.extend(all_nodes.iter().map(|position| node(*position, lost.contains(position))));
+    status.nodes.extend(all_nodes.iter().map(|position| node(*position, lost.contains(position))));
     for (role, places) in ON_EVERY_NODE.map(|role| (role, &all_nodes[..])).into_iter().chain(PLACES)
     {
         let has_quorum = ["etcd", "kafka", "zookeeper"].contains(&role);
         for (index, position) in (1..).zip(places) {
-            let id = v1::SlotRef { role: role.to_owned(), index };
-            let mut slot = v1::SlotStatus { slot: Some(id.clone()), ..Default::default() };
+            let id = format!("{role}-{index}");
+            let mut slot =
+                SlotStatus { slot: id.clone(), role: role.to_owned(), ..Default::default() };
             if !lost.contains(position) {
-                slot.set_phase(v1::Phase::Healthy);
+                slot.phase = Phase::Healthy;
             }
             if has_quorum || !lost.contains(position) {
-                slot.instance_id = instance(*position);
-                raw.nodes[*position].slots.push(id);
+                slot.instance = Some(instance(*position));
+                status.nodes[*position].slots.push(id);
             } else {
-                raw.moves.push(format!("{id} waits for a node"));
+                status.moves.push(format!("{id} waits for a node"));
             }
-            raw.slots.push(slot);
+            status.slots.push(slot);
         }
-        add_service(&mut raw, role, places, lost, 1 + u32::from(has_quorum));
+        add_service(&mut status, role, places, lost, 1 + usize::from(has_quorum));
     }
 
     for service in ["coredns", "redis", "web"] {
         let pods = PODS.iter().filter(|(app, _)| strip_index(app) == service);
-        raw.pods.extend(pods.clone().map(|(app, position)| v1::PodStatus {
+        for (app, position) in pods.clone() {
+            status.nodes[*position].pods.push((*app).to_owned());
+        }
+        status.pods.extend(pods.clone().map(|(app, position)| PodStatus {
             name: format!("{app}-6d4b75cb6d-x7k2{position}"),
             service: service.to_owned(),
             app: (*app).to_owned(),
@@ -83,7 +89,7 @@ fn region(workers: usize, lost: &[usize]) -> v1::ClusterStatus {
             ..Default::default()
         }));
         add_service(
-            &mut raw,
+            &mut status,
             service,
             &pods.map(|(_, position)| *position).collect::<Vec<_>>(),
             lost,
@@ -91,63 +97,67 @@ fn region(workers: usize, lost: &[usize]) -> v1::ClusterStatus {
         );
     }
 
-    raw.reasons.sort_by_key(|text| !text.ends_with("stops it"));
+    status.reasons.sort_by_key(|text| !text.ends_with("stops it"));
     if let Some(first) = lost.first() {
-        raw.reasons.insert(0, format!("node {} is lost and being terminated", instance(*first)));
+        status.reasons.insert(0, format!("node {} is lost and being terminated", instance(*first)));
     }
-    raw
+    status
 }
 
-fn node(position: usize, is_lost: bool) -> v1::NodeStatus {
-    v1::NodeStatus {
-        instance_id: instance(position),
+fn node(position: usize, is_lost: bool) -> NodeStatus {
+    NodeStatus {
+        instance: instance(position),
         address: format!("10.120.{}.{}", position % 3 + 1, 100 + position / 3),
         zone: zone(position),
-        lifecycle: if is_lost { v1::Lifecycle::Lost } else { v1::Lifecycle::Ready }.into(),
-        silent_ms: if is_lost { 6_500 } else { 40 },
-        seen: true,
-        measures: Some(v1::NodeMeasures {
-            cpu_used_permille: if position < 3 { 121 } else { 1_000 },
-            memory_used_bytes: 3 << 30,
-            memory_total_bytes: 8 << 30,
-            ..Default::default()
-        }),
+        lifecycle: if is_lost { Lifecycle::Lost } else { Lifecycle::Ready },
+        silent_ms: Some(if is_lost { 6_500 } else { 40 }),
+        cpu_used_permille: Some(if position < 3 { 121 } else { 1_000 }),
+        memory_used_bytes: Some(3 << 30),
+        memory_total_bytes: Some(8 << 30),
         ..Default::default()
     }
 }
 
 fn add_service(
-    raw: &mut v1::ClusterStatus,
+    status: &mut ClusterStatus,
     role: &str,
     nodes: &[usize],
     lost: &[usize],
-    needed: u32,
+    needed: usize,
 ) {
-    let wanted = nodes.len() as u32;
-    let healthy = nodes.iter().filter(|position| !lost.contains(position)).count() as u32;
+    let wanted = nodes.len();
+    let healthy = nodes.iter().filter(|position| !lost.contains(position)).count();
     let consequence = match (healthy, needed) {
         (2, 2) => "; one more failure stops it",
         _ if healthy < needed => "; it does not serve",
         _ => "",
     };
     if healthy < wanted {
-        raw.reasons.push(format!("{healthy} of {wanted} {role} healthy{consequence}"));
+        status.reasons.push(format!("{healthy} of {wanted} {role} healthy{consequence}"));
     }
-    raw.services.push(v1::ServiceStatus {
+    status.services.push(ServiceStatus {
         role: role.to_owned(),
         wanted,
-        healthy,
-        tolerates: healthy.saturating_sub(needed),
-        serving: healthy >= needed,
-        fencing: if needed > 1 { v1::Fencing::Quorum } else { v1::Fencing::Disposable }.into(),
+        healthy: Some(healthy),
+        tolerates: Some(healthy.saturating_sub(needed)),
+        serving: Some(healthy >= needed),
+        fencing: if needed > 1 { "quorum" } else { "disposable" }.to_owned(),
         ..Default::default()
     });
 }
 
+fn sort_as_leader(mut status: ClusterStatus) -> ClusterStatus {
+    status.nodes.sort_by_key(|node| (node.group.clone(), node.zone.clone()));
+    status.nodes.iter_mut().for_each(|node| node.slots.sort());
+    status.services.sort_by_key(|service| service.role.clone());
+    status.slots.sort_by_key(|slot| slot.role.clone());
+    status
+}
+
 /// Renders `vpctl status`, and checks that it fits on the screen.
 #[track_caller]
-fn render_checked(raw: v1::ClusterStatus) -> String {
-    let text = render(&Status::from(raw), &Screen::plain());
+fn render_checked(status: ClusterStatus) -> String {
+    let text = render(&sort_as_leader(status), &Screen::plain());
     println!("{text}");
     assert!(text.lines().count() < 40, "{text}");
     assert!(text.lines().all(|line| line.chars().count() <= 100), "{text}");
@@ -226,12 +236,12 @@ SERVICES  7 of 8 serving
 #[test]
 fn problems_are_shown_before_what_is_healthy_if_not_everything_fits() {
     let lost: Vec<usize> = (1..63).step_by(3).collect();
-    let mut raw = region(60, &lost);
-    raw.coordinators[1].reachable = false;
+    let mut status = region(60, &lost);
+    status.coordinators[1].reachable = false;
     let log = "java.lang.OutOfMemoryError: Java heap space | ".repeat(20);
     let alarm = |index| format!("spark-worker-{index}: it hangs; its last log lines: {log}");
-    raw.alarms.extend((1..30).map(alarm));
-    let text = render_checked(raw);
+    status.alarms.extend((1..30).map(alarm));
+    let text = render_checked(status);
     for expected in [
         "2 of 3 etcd healthy; one more failure stops it",
         "coordinator 2 is unreachable",
@@ -249,75 +259,74 @@ fn problems_are_shown_before_what_is_healthy_if_not_everything_fits() {
     }
 }
 
-fn group(name: &str, instance_type: &str, min: u32, max: u32, ready: u32) -> v1::GroupStatus {
+fn group(name: &str, instance_type: &str, min: u32, max: u32, ready: u32) -> GroupStatus {
     let name = name.to_owned();
     let instance_type = instance_type.to_owned();
-    v1::GroupStatus { name, instance_type, min, max, ready, ..Default::default() }
+    GroupStatus { name, instance_type, min, max, ready, ..Default::default() }
 }
 
 /// The first three nodes are `core`. The last node leaves.
-fn with_groups(mut raw: v1::ClusterStatus) -> v1::ClusterStatus {
-    for (position, node) in raw.nodes.iter_mut().enumerate() {
+fn with_groups(mut status: ClusterStatus) -> ClusterStatus {
+    for (position, node) in status.nodes.iter_mut().enumerate() {
         node.group = if position < 3 { "core" } else { "workers" }.to_owned();
     }
-    let last = raw.nodes.last_mut().unwrap();
-    last.leaving = "scale_in".to_owned();
-    last.set_lifecycle(v1::Lifecycle::Draining);
+    let last = status.nodes.last_mut().unwrap();
+    last.leaving = Some("scale_in".to_owned());
+    last.lifecycle = Lifecycle::Draining;
     let mut workers = group("workers", "c7a.4xlarge", 1, 8, 4);
     workers.booting = 2;
     workers.leaving = 1;
-    workers.demand = Some(v1::Demand::default());
-    raw.groups = vec![group("core", "m7a.large", 3, 3, 3), workers];
-    raw
+    workers.demand = Some(Demand::default());
+    status.groups = vec![group("core", "m7a.large", 3, 3, 3), workers];
+    status
 }
 
-fn resize(phase: v1::ResizePhase, halt: &str) -> v1::ResizeStatus {
-    let launch = |instance_type: &str| {
-        Some(v1::Launch { instance_type: instance_type.into(), image: "ami-1".into() })
-    };
+fn resize(phase: ResizePhase, halt: &str) -> ResizeStatus {
+    let launch =
+        |instance_type: &str| Launch { instance_type: instance_type.into(), image: "ami-1".into() };
     let from = launch("t3.large");
     let to = launch("m7a.large");
-    v1::ResizeStatus { from, to, phase: phase.into(), halt: halt.to_owned(), replaced: 1, of: 3 }
+    ResizeStatus { from, to, phase, halt: Some(halt.to_owned()), replaced: 1, of: 3 }
 }
 
 #[test]
 fn each_group_has_a_line_and_notes_about_a_resize_and_an_unknown_signal() {
-    let mut raw = with_groups(region(5, &[]));
-    raw.groups[0].resize = Some(resize(v1::ResizePhase::Done, ""));
+    let mut status = with_groups(region(5, &[]));
+    status.groups[0].resize = Some(resize(ResizePhase::Done, ""));
     let calm = "
 GROUPS
   core     3 ready  (fixed at 3, m7a.large)
   workers  4 ready, 2 booting, 1 leaving  (1..8, c7a.4xlarge)
 
 ";
-    let text = render_checked(raw.clone());
+    let text = render_checked(status.clone());
     assert!(text.contains(calm), "{text}");
     let row = text.lines().find(|line| line.contains(&instance(7))).unwrap();
     assert!(row.contains("leaving") && row.contains("(scale-in)"), "{text}");
 
-    raw.groups[0].resize = Some(resize(v1::ResizePhase::Running, ""));
-    raw.groups[1].demand = None;
-    raw.groups[1].signal_age_ms = Some(42_000);
+    status.groups[0].resize = Some(resize(ResizePhase::Running, ""));
+    status.groups[1].demand = None;
+    status.groups[1].signal_age_ms = Some(42_000);
     let busy = "
   core     3 ready  (fixed at 3, m7a.large)
            resize to m7a.large: 1 of 3 replaced
   workers  4 ready, 2 booting, 1 leaving  (1..8, c7a.4xlarge)
            the waiting work is unknown: the driver's last report is 42.0 s old
 ";
-    assert!(render_checked(raw.clone()).contains(busy));
-    raw.set_health(v1::Health::Unspecified);
-    assert!(!render_checked(raw).contains("waiting work"), "a follower receives no signal");
+    assert!(render_checked(status.clone()).contains(busy));
+    status.health = Health::Unknown;
+    assert!(!render_checked(status).contains("waiting work"), "a follower receives no signal");
 }
 
 #[test]
 fn all_groups_are_shown_if_not_everything_fits() {
     let lost: Vec<usize> = (1..62).step_by(3).collect();
-    let mut raw = with_groups(region(60, &lost));
-    raw.groups.push(group("coordinators", "t3.small", 3, 3, 3));
-    raw.groups[0].resize = Some(resize(v1::ResizePhase::Halted, &"it did not join; ".repeat(30)));
-    raw.groups[1].demand = None;
-    raw.alarms.extend((1..30).map(|index| format!("spark-worker-{index}: it hangs")));
-    let text = render_checked(raw);
+    let mut status = with_groups(region(60, &lost));
+    status.groups.push(group("coordinators", "t3.small", 3, 3, 3));
+    status.groups[0].resize = Some(resize(ResizePhase::Halted, &"it did not join; ".repeat(30)));
+    status.groups[1].demand = None;
+    status.alarms.extend((1..30).map(|index| format!("spark-worker-{index}: it hangs")));
+    let text = render_checked(status);
     for expected in [
         "resize to m7a.large has halted, 1 of 3 replaced: it did not join",
         "the driver has not reported yet",
@@ -328,19 +337,19 @@ fn all_groups_are_shown_if_not_everything_fits() {
 }
 
 /// All instances run, but their CPUs are saturated and many probes fail.
-fn overloaded_region() -> v1::ClusterStatus {
-    let mut raw = region(2, &[]);
-    raw.set_health(v1::Health::QuorumLost);
-    for (position, node) in raw.nodes.iter_mut().enumerate() {
-        node.measures.as_mut().unwrap().cpu_used_permille = 1_000;
+fn overloaded_region() -> ClusterStatus {
+    let mut status = region(2, &[]);
+    status.health = Health::QuorumLost;
+    for (position, node) in status.nodes.iter_mut().enumerate() {
+        node.cpu_used_permille = Some(1_000);
         node.unhealthy = position >= 3;
     }
-    raw.groups = vec![
+    status.groups = vec![
         group("core", "t3.large", 3, 3, 3),
-        v1::GroupStatus { unhealthy: 2, ..group("workers", "c6i.large", 1, 2, 0) },
+        GroupStatus { unhealthy: 2, ..group("workers", "c6i.large", 1, 2, 0) },
         group("coordinators", "t3.small", 3, 3, 3),
     ];
-    raw.reasons.push(format!("node {} and 4 more are at full CPU load", instance(0)));
+    status.reasons.push(format!("node {} and 4 more are at full CPU load", instance(0)));
 
     for (role, healthy, serving) in [
         ("zookeeper", 1, false),
@@ -349,21 +358,26 @@ fn overloaded_region() -> v1::ClusterStatus {
         ("spark-worker", 3, true),
         ("driver", 0, false),
     ] {
-        let service = raw.services.iter_mut().find(|service| service.role == role).unwrap();
-        *service = v1::ServiceStatus { healthy, serving, tolerates: 0, ..service.clone() };
-        raw.reasons.push(format!("{healthy} of {} {role} healthy", service.wanted));
+        let service = status.services.iter_mut().find(|service| service.role == role).unwrap();
+        *service = ServiceStatus {
+            healthy: Some(healthy),
+            serving: Some(serving),
+            tolerates: Some(0),
+            ..service.clone()
+        };
+        status.reasons.push(format!("{healthy} of {} {role} healthy", service.wanted));
 
-        let slots = raw.slots.iter_mut().filter(|slot| slot.slot.as_ref().unwrap().role == role);
-        for slot in slots.skip(healthy as usize) {
-            slot.set_phase(v1::Phase::Unhealthy);
+        let slots = status.slots.iter_mut().filter(|slot| slot.role == role);
+        for slot in slots.skip(healthy) {
+            slot.phase = Phase::Unhealthy;
             slot.message = "no answer within 2000 ms".to_owned();
         }
-        let slot = vp_cluster::SlotId::new(role, healthy + 1);
+        let slot = vp_cluster::SlotId::new(role, healthy as u32 + 1);
         let node = Some(vp_cluster::NodeId(instance(1)));
         let alarm = vp_cluster::AlarmKind::NotServing { slot, node, others: 1 };
-        raw.alarms.push(format!("{role}: {alarm}"));
+        status.alarms.push(format!("{role}: {alarm}"));
     }
-    raw
+    status
 }
 
 #[test]
@@ -414,23 +428,25 @@ SERVICES  5 of 8 serving
 
 #[test]
 fn the_message_of_a_probe_is_cut() {
-    let mut raw = region(0, &[]);
-    raw.slots[0].set_phase(v1::Phase::Unhealthy);
-    raw.slots[0].message = "mismatch ".repeat(30);
-    let text = render_checked(raw);
+    let mut status = region(0, &[]);
+    status.slots[0].phase = Phase::Unhealthy;
+    status.slots[0].message = "mismatch ".repeat(30);
+    let text = render_checked(status);
     assert_eq!(text.matches("mismatch").count(), 4, "{text}");
 }
 
 #[test]
 fn without_a_leader_only_the_coordinators_are_blamed() {
-    let text = render_checked(v1::ClusterStatus { leader_id: 0, ..overloaded_region() });
+    let mut status = ClusterStatus { leader: None, ..overloaded_region() };
+    status.services.iter_mut().for_each(|service| service.serving = None);
+    let text = render_checked(status);
     assert!(text.starts_with("demo  QUORUM LOST: coordinators  "), "{text}");
     assert!(!text.contains("not serving") && !text.contains("2 unhealthy"), "{text}");
 }
 
 #[test]
 fn the_list_of_nodes_shows_groups_and_who_leaves() {
-    let status = Status::from(with_groups(region(2, &[])));
+    let status = sort_as_leader(with_groups(region(2, &[])));
     let mut screen = Screen::plain();
     let text = render_all_nodes(&status.nodes, &screen);
     assert!(text.lines().all(|line| line.chars().count() <= 100), "{text}");
@@ -446,20 +462,19 @@ fn the_list_of_nodes_shows_groups_and_who_leaves() {
 
 #[test]
 fn a_part_of_kubernetes_is_named_when_it_is_not_healthy() {
-    let mut raw = region(60, &[]);
-    let slot = &mut raw.slots[7];
-    slot.set_phase(v1::Phase::Backoff);
+    let mut status = region(60, &[]);
+    let slot = &mut status.slots[7];
+    slot.phase = Phase::Backoff;
     slot.message = "exited with 1".to_owned();
-    let kafka_3 = Some(v1::SlotRef { role: "kafka".to_owned(), index: 3 });
-    raw.slots.iter_mut().find(|slot| slot.slot == kafka_3).unwrap().releasing = true;
-    let text = render_checked(raw);
+    status.slots.iter_mut().find(|slot| slot.slot == "kafka-3").unwrap().releasing = true;
+    let text = render_checked(status);
     assert!(text.contains("containerd-8: backoff (exited with 1)"), "{text}");
     assert!(text.contains("kafka-3: moving"), "{text}");
 }
 
 #[test]
 fn the_wide_format_has_every_node_slot_and_pod() {
-    let status = Status::from(region(60, &[1]));
+    let status = sort_as_leader(region(60, &[1]));
     let mut wide = Screen::plain();
     wide.format = Format::Wide;
     let text = render(&status, &wide);
@@ -475,7 +490,7 @@ fn the_wide_format_has_every_node_slot_and_pod() {
 
 #[test]
 fn the_list_of_nodes_has_all_of_them_in_100_columns() {
-    let status = Status::from(region(60, &[1]));
+    let status = sort_as_leader(region(60, &[1]));
     let text = render_all_nodes(&status.nodes, &Screen::plain());
     println!("{text}");
     assert!(text.lines().all(|line| line.chars().count() <= 100), "{text}");

@@ -1,21 +1,23 @@
 //! Renders the full status, and the tables for `nodes` and `roles`. `overview.rs` has the short
 //! forms.
 
-use vp_proto::v1::PodStatus;
+use vp_proto::status::{
+    ClusterStatus, CoordinatorStatus, Health, Lifecycle, NodeStatus, Phase, PodStatus,
+    ServiceStatus, SlotStatus,
+};
 
-use super::model::{Coordinator, Node, Service, Slot, Status};
 use super::table::{Cell, Table};
 use super::units::{format_capacity, format_duration};
 use super::{groups, render_lines};
 use crate::terminal::{Screen, Style};
 
 /// Renders the complete status.
-pub(super) fn render_wide(status: &Status, screen: &Screen) -> String {
+pub(super) fn render_wide(status: &ClusterStatus, screen: &Screen) -> String {
     let titles = Titles { screen };
     let list = |items: &[String], style| {
         render_lines("  ", items.iter().map(|item| screen.paint(style, item)))
     };
-    let groups = groups::render(&status.groups, status.has_reports, screen);
+    let groups = groups::render(&status.groups, status.has_reports(), screen);
     [
         render_headline(status, screen),
         render_lines("  ", &status.reasons),
@@ -44,18 +46,20 @@ impl Titles<'_> {
         format!("\n{}  {count}\n", self.screen.paint(Style::Bold, title))
     }
 
-    pub fn render_coordinators(&self, coordinators: &[Coordinator]) -> String {
+    pub fn render_coordinators(&self, coordinators: &[CoordinatorStatus]) -> String {
         let reachable = coordinators.iter().filter(|coordinator| coordinator.reachable).count();
         self.render("COORDINATORS", &format!("{reachable} of {} reachable", coordinators.len()))
     }
 
-    pub fn render_nodes(&self, nodes: &[Node]) -> String {
-        let ready =
-            nodes.iter().filter(|node| node.lifecycle == "ready" && !node.unhealthy).count();
+    pub fn render_nodes(&self, nodes: &[NodeStatus]) -> String {
+        let ready = nodes
+            .iter()
+            .filter(|node| node.lifecycle == Lifecycle::Ready && !node.unhealthy)
+            .count();
         self.render("NODES", &format!("{ready} of {} ready", nodes.len()))
     }
 
-    pub fn render_services(&self, services: &[Service]) -> String {
+    pub fn render_services(&self, services: &[ServiceStatus]) -> String {
         let serving: Option<usize> =
             services.iter().map(|service| service.serving.map(usize::from)).sum();
         self.render("SERVICES", &format!("{} of {} serving", format_count(serving), services.len()))
@@ -63,13 +67,13 @@ impl Titles<'_> {
 }
 
 /// Describes the health in a few words that name the affected quorums: `QUORUM LOST: zookeeper`.
-fn describe_health(status: &Status) -> Cell {
-    let mut health = match status.health.as_str() {
-        "healthy" => Cell::new(Style::Good, "HEALTHY"),
-        "degraded" => Cell::new(Style::Warn, "DEGRADED"),
-        "no_tolerance" => Cell::new(Style::Bad, "NO TOLERANCE LEFT"),
-        "quorum_lost" => Cell::new(Style::Bad, "QUORUM LOST"),
-        _ => Cell::new(Style::Warn, "HEALTH UNKNOWN"),
+fn describe_health(status: &ClusterStatus) -> Cell {
+    let mut health = match status.health {
+        Health::Healthy => Cell::new(Style::Good, "HEALTHY"),
+        Health::Degraded => Cell::new(Style::Warn, "DEGRADED"),
+        Health::NoTolerance => Cell::new(Style::Bad, "NO TOLERANCE LEFT"),
+        Health::QuorumLost => Cell::new(Style::Bad, "QUORUM LOST"),
+        Health::Unknown => Cell::new(Style::Warn, "HEALTH UNKNOWN"),
     };
     let quorums = find_affected_quorums(status);
     if !quorums.is_empty() {
@@ -79,10 +83,10 @@ fn describe_health(status: &Status) -> Cell {
 }
 
 /// Finds the quorums that the health refers to: the lost ones, or those without tolerance.
-fn find_affected_quorums(status: &Status) -> Vec<&str> {
-    let is_affected = |has_quorum: bool, is_at_limit: bool| match status.health.as_str() {
-        "quorum_lost" => !has_quorum,
-        "no_tolerance" => is_at_limit,
+fn find_affected_quorums(status: &ClusterStatus) -> Vec<&str> {
+    let is_affected = |has_quorum: bool, is_at_limit: bool| match status.health {
+        Health::QuorumLost => !has_quorum,
+        Health::NoTolerance => is_at_limit,
         _ => false,
     };
     let mut names = Vec::new();
@@ -104,7 +108,7 @@ fn find_affected_quorums(status: &Status) -> Vec<&str> {
     names
 }
 
-pub(super) fn render_headline(status: &Status, screen: &Screen) -> String {
+pub(super) fn render_headline(status: &ClusterStatus, screen: &Screen) -> String {
     let health = describe_health(status);
     let leader = status
         .leader
@@ -129,7 +133,7 @@ pub(super) fn render_headline(status: &Status, screen: &Screen) -> String {
 }
 
 /// Renders the coordinators with their Raft roles.
-pub fn render_coordinators(coordinators: &[Coordinator], screen: &Screen) -> String {
+pub fn render_coordinators(coordinators: &[CoordinatorStatus], screen: &Screen) -> String {
     Table::indented(coordinators)
         .column("ID", |coordinator| coordinator.id)
         .column("STATE", describe_coordinator)
@@ -141,7 +145,7 @@ pub fn render_coordinators(coordinators: &[Coordinator], screen: &Screen) -> Str
         .render(screen)
 }
 
-pub(super) fn describe_coordinator(coordinator: &Coordinator) -> Cell {
+pub(super) fn describe_coordinator(coordinator: &CoordinatorStatus) -> Cell {
     match (coordinator.leader, coordinator.reachable, coordinator.state.as_deref()) {
         (true, true, _) => Cell::new(Style::Good, "leads"),
         (false, true, _) => Cell::new(Style::Plain, "follows"),
@@ -151,7 +155,7 @@ pub(super) fn describe_coordinator(coordinator: &Coordinator) -> Cell {
 }
 
 /// Renders the nodes by group and zone.
-pub(super) fn render_nodes(nodes: &[Node], screen: &Screen) -> String {
+pub(super) fn render_nodes(nodes: &[NodeStatus], screen: &Screen) -> String {
     let mut zone_above = None;
     let table = Table::indented(nodes)
         .column("GROUP", |node| &node.group)
@@ -180,22 +184,22 @@ pub(super) fn render_nodes(nodes: &[Node], screen: &Screen) -> String {
     table.column(heading, |node| [&node.slots[..], &node.pods].concat().join(" ")).render(screen)
 }
 
-fn format_memory(node: &Node) -> Option<String> {
+fn format_memory(node: &NodeStatus) -> Option<String> {
     let total = node.memory_total_bytes.filter(|total| *total > 0)?;
     Some(format!("{} of {}", format_capacity(node.memory_used_bytes?), format_capacity(total)))
 }
 
 /// Returns the time since the last heartbeat, if it is unusually long.
-pub(super) fn find_unusual_silence_ms(node: &Node) -> Option<u64> {
+pub(super) fn find_unusual_silence_ms(node: &NodeStatus) -> Option<u64> {
     node.silent_ms.filter(|ms| *ms >= 2_000)
 }
 
 /// Turns a code such as `scale_in` into `scale-in`.
-pub(super) fn format_leave_reason(node: &Node) -> Option<String> {
+pub(super) fn format_leave_reason(node: &NodeStatus) -> Option<String> {
     node.leaving.as_ref().map(|code| code.replace('_', "-"))
 }
 
-fn render_node_state(node: &Node) -> Cell {
+fn render_node_state(node: &NodeStatus) -> Cell {
     let state = if node.unhealthy { "unhealthy" } else { node.lifecycle.as_str() };
     let style = match state {
         "ready" => Style::Good,
@@ -205,7 +209,8 @@ fn render_node_state(node: &Node) -> Cell {
 
     let silent =
         find_unusual_silence_ms(node).map(|ms| format!(", silent {}", format_duration(ms)));
-    let cordoned = if node.cordoned && node.lifecycle != "draining" { ", cordoned" } else { "" };
+    let cordoned =
+        if node.cordoned && node.lifecycle != Lifecycle::Draining { ", cordoned" } else { "" };
     let leaving =
         format_leave_reason(node).map(|reason| format!(", leaving ({reason})")).unwrap_or_default();
     Cell::new(
@@ -219,11 +224,11 @@ fn format_count(count: Option<impl ToString>) -> String {
 }
 
 /// Renders the services with the number of further failures that each tolerates.
-pub fn render_services(services: &[Service], screen: &Screen) -> String {
+pub fn render_services(services: &[ServiceStatus], screen: &Screen) -> String {
     build_service_table(services).column("FENCING", |service| &service.fencing).render(screen)
 }
 
-pub(super) fn build_service_table(services: &[Service]) -> Table<'_, Service> {
+pub(super) fn build_service_table(services: &[ServiceStatus]) -> Table<'_, ServiceStatus> {
     Table::indented(services)
         .column("SERVICE", |service| &service.role)
         .column("STATE", |service| match service.serving {
@@ -248,7 +253,7 @@ pub(super) fn build_service_table(services: &[Service]) -> Table<'_, Service> {
 }
 
 /// Renders slots with holder, generation and phase; `wide` adds member id, volume and pid.
-pub fn render_slots(slots: &[Slot], screen: &Screen, wide: bool) -> String {
+pub fn render_slots(slots: &[SlotStatus], screen: &Screen, wide: bool) -> String {
     let mut table = Table::indented(slots)
         .column("SLOT", |slot| &slot.slot)
         .column("STATE", render_phase)
@@ -291,10 +296,10 @@ pub fn render_pods(pods: &[PodStatus], screen: &Screen) -> String {
         .render(screen)
 }
 
-fn render_phase(slot: &Slot) -> Cell {
-    let style = match slot.phase.as_str() {
-        "healthy" => Style::Good,
-        "waiting" | "starting" | "stopping" => Style::Warn,
+fn render_phase(slot: &SlotStatus) -> Cell {
+    let style = match slot.phase {
+        Phase::Healthy => Style::Good,
+        Phase::Waiting | Phase::Starting | Phase::Stopping => Style::Warn,
         _ => Style::Bad,
     };
     Cell::new(style, slot.phase.as_str())
@@ -302,27 +307,14 @@ fn render_phase(slot: &Slot) -> Cell {
 
 #[cfg(test)]
 mod tests {
-    use vp_proto::v1;
-
     use super::*;
 
     /// Regression test: when a follower responded, a healthy service was shown as not serving,
     /// because followers receive no reports.
     #[test]
     fn values_that_a_follower_does_not_have_are_shown_as_unknown() {
-        let kafka = v1::ServiceStatus {
-            role: "kafka".to_owned(),
-            wanted: 3,
-            placed: 3,
-            ..Default::default()
-        };
-        let status =
-            Status::from(v1::ClusterStatus { services: vec![kafka], ..Default::default() });
-        let text = render_services(&status.services, &Screen::plain());
+        let kafka = ServiceStatus { role: "kafka".to_owned(), wanted: 3, ..Default::default() };
+        let text = render_services(&[kafka], &Screen::plain());
         assert!(text.contains("? of 3") && !text.contains("not serving"), "{text}");
-        assert_eq!(
-            serde_json::to_value(&status.services[0]).unwrap()["serving"],
-            serde_json::Value::Null
-        );
     }
 }

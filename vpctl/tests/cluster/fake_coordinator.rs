@@ -9,6 +9,9 @@ use serde_json::json;
 use tempfile::TempDir;
 use tonic::{Request, Response, Status};
 use vp_pki::{Authority, Bounds, Listener, Rank, tls};
+use vp_proto::status::{
+    BrakeStatus, ClusterStatus, Event, Explanation, Gate, GroupExplanation, PlanReport,
+};
 use vp_proto::v1::operators_server::{Operators, OperatorsServer};
 use vp_proto::v1::*;
 
@@ -47,42 +50,47 @@ impl FakeCoordinator {
 
 #[tonic::async_trait]
 impl Operators for FakeCoordinator {
-    async fn status(&self, _: Request<StatusRequest>) -> RpcResult<ClusterStatus> {
+    async fn status(&self, _: Request<StatusRequest>) -> RpcResult<Json> {
         let is_resizing = self.calls.lock().unwrap().iter().any(|call| call.starts_with("resize"));
         let mut statuses = self.after_resize.lock().unwrap();
-        Ok(Response::new(match statuses.len() {
+        respond(&match statuses.len() {
             1 if is_resizing => statuses[0].clone(),
             2.. if is_resizing => statuses.remove(0),
             _ => self.status.clone(),
-        }))
+        })
     }
 
-    async fn plan(&self, _: Request<PlanRequest>) -> RpcResult<PlanReport> {
+    async fn plan(&self, _: Request<PlanRequest>) -> RpcResult<Json> {
         self.record("plan".to_owned())?;
-        let gate = Gate { subject: "kafka-2".into(), ..Gate::default() };
-        let gates = vec![gate.with_json(json!({"reason": "nodes_joining"}))];
+        let gates = vec![joining_gate("kafka-2")];
         let actions = vec!["grant kafka-1 to i-2".into()];
-        Ok(Response::new(PlanReport { revision: 9, actions, gates }))
+        respond(&PlanReport { revision: 9, actions, gates })
     }
 
-    async fn explain(&self, request: Request<ExplainRequest>) -> RpcResult<Explanation> {
+    async fn explain(&self, request: Request<ExplainRequest>) -> RpcResult<Json> {
         let slot = request.into_inner().slot.unwrap_or_default();
         self.record(format!("explain {slot}"))?;
         if slot.role != "kafka" {
             return Err(Status::not_found(format!("slot {slot} does not exist")));
         }
         let sentences = vec!["It waits for its volume.".into()];
-        Ok(Response::new(Explanation { sentences, ..Default::default() }))
+        respond(&Explanation { sentences, ..Default::default() })
     }
 
-    type EventsStream = Pin<Box<dyn Stream<Item = Result<Event, Status>> + Send>>;
+    type EventsStream = Pin<Box<dyn Stream<Item = Result<Json, Status>> + Send>>;
 
     async fn events(&self, request: Request<EventsRequest>) -> RpcResult<Self::EventsStream> {
         let after = request.into_inner().after_revision;
         self.record(format!("events after {after}"))?;
         let event = |revision| {
-            let event = Event { revision, subject: "kafka-1".into(), ..Default::default() };
-            Ok(event.with_json(json!({"kind": "slot_released", "node": "i-2"})))
+            Ok(Json::new(&Event {
+                revision,
+                kind: "slot_released".into(),
+                subject: "kafka-1".into(),
+                fields: [("node".into(), json!("i-2"))].into_iter().collect(),
+                detail: "by i-2".into(),
+                ..Event::default()
+            }))
         };
         let events = [3, 3, 8].into_iter().filter(move |revision| *revision > after).map(event);
         Ok(Response::new(Box::pin(futures::stream::iter(events))))
@@ -138,17 +146,14 @@ impl Operators for FakeCoordinator {
         if image == "ami-throttled-once" && self.calls.lock().unwrap().len() == 1 {
             return Err(Status::aborted("Rate exceeded"));
         }
-        Ok(Response::new(ResizeAccepted { revision: 12, to: launch("t3.large") }))
+        Ok(Response::new(ResizeAccepted { revision: 12, to: Some(launch("t3.large")) }))
     }
 
-    async fn explain_group(
-        &self,
-        request: Request<ExplainGroupRequest>,
-    ) -> RpcResult<GroupExplanation> {
+    async fn explain_group(&self, request: Request<ExplainGroupRequest>) -> RpcResult<Json> {
         self.record(format!("explain {}", request.into_inner().group))?;
-        let group = self.status.groups.first().cloned();
+        let group = self.status.groups[0].clone();
         let sentences = vec!["Its size is fixed.".into()];
-        Ok(Response::new(GroupExplanation { group, sentences, history: Vec::new() }))
+        respond(&GroupExplanation { group, sentences, history: Vec::new() })
     }
 
     async fn apply(&self, request: Request<ApplyRequest>) -> RpcResult<Accepted> {
@@ -163,9 +168,9 @@ impl Operators for FakeCoordinator {
         self.accept("finalize upgrade".to_owned())
     }
 
-    async fn show_brake(&self, _: Request<ShowBrakeRequest>) -> RpcResult<BrakeStatus> {
+    async fn show_brake(&self, _: Request<ShowBrakeRequest>) -> RpcResult<Json> {
         self.record("show brake".to_owned())?;
-        Ok(Response::new(BrakeStatus { closed: true, ..Default::default() }))
+        respond(&BrakeStatus { closed: true, ..Default::default() })
     }
 
     async fn release_brake(&self, request: Request<ReleaseBrakeRequest>) -> RpcResult<Accepted> {
@@ -246,6 +251,20 @@ pub fn serve(coordinator: FakeCoordinator) -> (String, Calls) {
     (address, calls)
 }
 
-pub fn launch(instance_type: &str) -> Option<Launch> {
-    Some(Launch { instance_type: instance_type.into(), image: "ami-1".into() })
+pub fn launch(instance_type: &str) -> Launch {
+    Launch { instance_type: instance_type.into(), image: "ami-1".into() }
+}
+
+pub fn joining_gate(subject: &str) -> Gate {
+    Gate {
+        subject: subject.into(),
+        reason: "nodes_joining".into(),
+        blocked_by: "nodes are still joining".into(),
+        unblocked_when: "no node has joined for two seconds".into(),
+        ..Gate::default()
+    }
+}
+
+fn respond(report: &impl serde::Serialize) -> RpcResult<Json> {
+    Ok(Response::new(Json::new(report)))
 }

@@ -5,24 +5,28 @@ use std::net::{TcpListener, TcpStream};
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 
-use super::fake_coordinator::{Calls, launch};
+use super::fake_coordinator::{Calls, joining_gate, launch};
 use super::*;
 
 /// A leader's status while `core` changes to t3.large.
 fn resize_status(phase: ResizePhase, replaced: u32) -> ClusterStatus {
     let from = launch("t3.small");
     let to = launch("t3.large");
-    let halt =
-        if phase == ResizePhase::Halted { "i-0f did not join".into() } else { String::new() };
-    let resize = Some(ResizeStatus { from, to, phase: phase.into(), halt, replaced, of: 2 });
+    let halt = (phase == ResizePhase::Halted).then(|| "i-0f did not join".into());
+    let resize = Some(ResizeStatus { from, to, phase, halt, replaced, of: 2 });
     let groups = vec![GroupStatus { name: "core".into(), resize, ..Default::default() }];
-    ClusterStatus { revision: 12, leader_id: 1, answered_by: 1, groups, ..Default::default() }
+    ClusterStatus {
+        revision: 12,
+        leader: Some(1),
+        answered_by: Some(1),
+        groups,
+        ..Default::default()
+    }
 }
 
 fn blocked_status(is_alarm: bool) -> ClusterStatus {
     let mut status = resize_status(ResizePhase::Running, 1);
-    let gate = Gate { subject: "core".into(), ..Gate::default() };
-    status.groups[0].gates = vec![gate.with_json(json!({"reason": "nodes_joining"}))];
+    status.groups[0].gates = vec![joining_gate("core")];
     status.groups[0].is_alarm = is_alarm;
     status
 }
@@ -126,7 +130,7 @@ async fn a_group_is_in_the_status_and_is_explained() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_resize_is_recorded_changes_the_stack_and_is_followed_past_a_change_of_leader() {
     // A follower still has an earlier resize, which has halted.
-    let follower = ClusterStatus { leader_id: 0, ..resize_status(ResizePhase::Halted, 0) };
+    let follower = ClusterStatus { leader: None, ..resize_status(ResizePhase::Halted, 0) };
     // The first alarm is from before the command.
     let statuses = vec![
         blocked_status(true),

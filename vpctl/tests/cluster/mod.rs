@@ -6,7 +6,7 @@ mod groups;
 use std::process::Command;
 
 use serde_json::{Value, json};
-use vp_proto::v1::*;
+use vp_proto::status::*;
 
 use self::fake_coordinator::{FakeCoordinator, TRUST, serve};
 use crate::run;
@@ -14,13 +14,13 @@ use crate::run;
 /// A leader that reports this health.
 fn leader(health: Health) -> FakeCoordinator {
     let node = |id: &str| NodeStatus {
-        instance_id: id.into(),
+        instance: id.into(),
         address: format!("127.38.1.{}", id.len()),
-        lifecycle: vp_proto::v1::Lifecycle::Ready.into(),
+        lifecycle: Lifecycle::Ready,
         ..Default::default()
     };
     let nodes = vec![node("i-0ab"), node("i-0cde")];
-    let status = ClusterStatus { revision: 9, health: health.into(), nodes, ..Default::default() };
+    let status = ClusterStatus { revision: 9, health, nodes, ..Default::default() };
     FakeCoordinator { status, ..Default::default() }
 }
 
@@ -49,6 +49,7 @@ async fn the_exit_code_of_status_is_the_health() {
         (Health::Degraded, 2, "degraded"),
         (Health::NoTolerance, 3, "no_tolerance"),
         (Health::QuorumLost, 4, "quorum_lost"),
+        (Health::Unknown, 2, "unknown"),
     ] {
         let (address, _) = serve(leader(health));
         let status = parse_json(&run(&mut vpctl(&address, "status -o json"), code, &[]));
@@ -61,11 +62,11 @@ async fn the_exit_code_of_status_is_the_health() {
 #[tokio::test(flavor = "multi_thread")]
 async fn status_comes_from_the_leader_even_when_only_a_follower_is_named() {
     let mut healthy = leader(Health::Healthy);
-    healthy.status.leader_id = 2;
+    healthy.status.leader = Some(2);
     let (address, _) = serve(healthy);
 
     let mut follower = leader(Health::Degraded);
-    follower.status.leader_id = 2;
+    follower.status.leader = Some(2);
     let other = CoordinatorStatus { id: 2, address, leader: true, ..Default::default() };
     follower.status.coordinators = vec![other];
     run(&mut vpctl(&serve(follower).0, "status"), 0, &[]);
@@ -108,7 +109,7 @@ async fn the_leader_is_found_if_followers_name_an_address_that_cannot_be_reached
 #[tokio::test(flavor = "multi_thread")]
 async fn drain_waits_until_the_node_has_no_slots() {
     let mut coordinator = leader(Health::Healthy);
-    coordinator.status.nodes[1].slots = vec![SlotRef { role: "kafka".into(), index: 1 }];
+    coordinator.status.nodes[1].slots = vec!["kafka-1".into()];
     let (address, _) = serve(coordinator);
     run(&mut vpctl(&address, "drain i-0a --wait"), 0, &["i-0ab has no slots any more"]);
     let error = "i-0cde still has kafka-1 after 0 s";

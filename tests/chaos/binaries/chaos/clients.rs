@@ -11,6 +11,7 @@ use rustls::ClientConfig;
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use vp_chaos::connect;
+use vp_proto::status::ClusterStatus;
 use vp_proto::v1::{ApplyRequest, StatusRequest, operators_client::OperatorsClient};
 use vp_testkit::random::Random;
 
@@ -108,9 +109,10 @@ impl Client {
         let operation = self.next_operation();
         let revision = match operation {
             Operation::Read(_) => {
-                let status = leader.status(StatusRequest { stale: false }).await.ok()?.into_inner();
+                let response = leader.status(StatusRequest { stale: false }).await.ok()?;
+                let status: ClusterStatus = response.into_inner().parse().ok()?;
                 // Without a leader, a coordinator answers from a copy that may be old.
-                (status.leader_id != 0).then_some(status.revision)?
+                status.leader.is_some().then_some(status.revision)?
             }
             Operation::Write(id, _) | Operation::Repeat(id, _) => {
                 let request = ApplyRequest { yaml: self.spec.clone(), request_id: id.to_string() };

@@ -15,10 +15,8 @@ use vp_chaos::coordinators::{Coordinators, Wanted};
 use vp_chaos::observer::Observer;
 use vp_chaos::region::Region;
 use vp_chaos::{MEMBERS, connect};
-use vp_proto::v1::{
-    ClusterStatus, DrainRequest, Health, NodeStatus, StatusRequest,
-    operators_client::OperatorsClient,
-};
+use vp_proto::status::{ClusterStatus, Health, Lifecycle, NodeStatus};
+use vp_proto::v1::{DrainRequest, StatusRequest, operators_client::OperatorsClient};
 use vp_testkit::Network;
 use vp_testkit::disk::SmallDisk;
 use vp_testkit::random::Random;
@@ -238,20 +236,18 @@ impl Cluster {
             match timeout(Duration::from_secs(2), self.status()).await {
                 Ok(Ok(status)) => {
                     self.check_generations(&status)?;
-                    let is_lost = |node: &NodeStatus| Some(&node.instance_id) == self.lost.as_ref();
-                    let is_healthy = status.health() == Health::Healthy
+                    let is_lost = |node: &NodeStatus| Some(&node.instance) == self.lost.as_ref();
+                    let is_healthy = status.health == Health::Healthy
                         && !status.services.is_empty()
                         && !status.nodes.iter().any(is_lost);
                     if is_healthy {
                         self.lost = None;
                         return Ok(begun.elapsed());
                     }
-                    for node in status
-                        .nodes
-                        .iter()
-                        .filter(|node| node.lifecycle() == vp_proto::v1::Lifecycle::Draining)
+                    for node in
+                        status.nodes.iter().filter(|node| node.lifecycle == Lifecycle::Draining)
                     {
-                        let _ = self.drain(&node.instance_id, true).await;
+                        let _ = self.drain(&node.instance, true).await;
                     }
                     reasons = status.reasons;
                 }
@@ -265,8 +261,8 @@ impl Cluster {
 
     fn check_generations(&mut self, status: &ClusterStatus) -> anyhow::Result<()> {
         // Without a leader, a coordinator answers from a copy that may be old.
-        for slot in status.slots.iter().filter(|_| status.leader_id != 0) {
-            let name = slot.slot.as_ref().map(ToString::to_string).unwrap_or_default();
+        for slot in status.slots.iter().filter(|_| status.leader.is_some()) {
+            let name = &slot.slot;
             let known = self.generations.insert(name.clone(), slot.generation).unwrap_or(0);
             let next = slot.generation;
             ensure!(next >= known, "{name} has generation {next} after generation {known}");
@@ -292,6 +288,7 @@ impl Cluster {
     }
 
     pub async fn status(&self) -> anyhow::Result<ClusterStatus> {
-        Ok(self.operators().await?.status(StatusRequest { stale: false }).await?.into_inner())
+        let response = self.operators().await?.status(StatusRequest { stale: false }).await?;
+        Ok(response.into_inner().parse()?)
     }
 }

@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use clap::ValueEnum;
 use tokio::time::sleep;
 use vp_chaos::MEMBERS;
-use vp_proto::v1::NodeStatus;
+use vp_proto::status::NodeStatus;
 use vp_testkit::processes::Signal;
 use vp_testkit::proxy::Flow;
 use vp_testkit::random::Random;
@@ -283,14 +283,14 @@ impl Cluster {
         let leader = self.leader().await?;
         let status = self.status().await?;
         let holds_exclusive_slot =
-            |node: &&NodeStatus| node.slots.iter().any(|slot| slot.role == "exclusive");
+            |node: &&NodeStatus| node.slots.iter().any(|slot| slot.starts_with("exclusive-"));
         let Some(holder) = status.nodes.iter().find(holds_exclusive_slot) else {
             return Ok(false);
         };
         let to_holder = |member: usize| (cut_if(member != leader), cut_if(member != leader));
-        self.on_node(&holder.instance_id, |node| node.host.set_links(to_holder));
+        self.on_node(&holder.instance, |node| node.host.set_links(to_holder));
         self.disturb_links(|from, to| cut_if(from == leader || to == leader)).await?;
-        self.on_node(&holder.instance_id, |node| node.host.set_links(|_| OPEN));
+        self.on_node(&holder.instance, |node| node.host.set_links(|_| OPEN));
         Ok(true)
     }
 

@@ -17,20 +17,22 @@ use vp_common::clock::{moment, unix_ms};
 use vp_common::{keys, with_causes};
 use vp_deploy::SavedState;
 use vp_deploy::cluster::{Client, Cluster};
-use vp_proto::v1::{ClusterStatus, LogsRequest, SlotRef};
+use vp_proto::status::ClusterStatus;
+use vp_proto::v1::{LogsRequest, SlotRef};
 use vp_store::jobs::{self, Job, JobState};
 use vp_store::status::{self, History};
 use vp_store::{ClusterStore, Listing, Verbatim};
 use vp_trace::TraceStore;
 
 use self::redact::Redactor;
+use super::explain::parse_slot;
 use super::log_archive::{self, Entry, Query};
 use super::snapshot;
 use crate::arguments::BundleArguments;
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::terminal::Screen;
-use crate::view::{self, model, units::format_size};
+use crate::view::{self, units::format_size};
 
 /// The bundle has this many of the newest jobs, and as many older ones that are open.
 const JOBS: usize = 50;
@@ -112,19 +114,19 @@ impl Bundle {
     ) -> Result<(), Failure> {
         let cluster = cluster?;
         let status = cluster.status().await?;
-        self.add_json("status.json", Ok(model::Status::from(status.clone())));
+        self.add_json("status.json", Ok(&status));
 
         let plan = cluster.plan().await.map_err(Failure::from);
         if plan.is_ok() {
             self.add_log_tails(&cluster, &status).await;
         }
-        self.add_json("plan.json", plan.map(model::Plan::from));
+        self.add_json("plan.json", plan);
         Ok(())
     }
 
     /// Adds the end of each slot's log from its node, because the archive lacks the last minute.
     async fn add_log_tails(&mut self, cluster: &Cluster, status: &ClusterStatus) {
-        let slots = status.slots.iter().filter_map(|status| status.slot.clone());
+        let slots = status.slots.iter().filter_map(|status| parse_slot(&status.slot).ok());
         let read_tail = async |slot: SlotRef| {
             let path = format!("tails/{}.log", to_file_name(&slot.to_string()));
             let request = LogsRequest { slot: Some(slot), after: None };

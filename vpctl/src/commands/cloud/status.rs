@@ -5,10 +5,11 @@ use vp_aws::ec2::Instance;
 use vp_common::with_causes;
 use vp_deploy::rollout::Cloud;
 use vp_deploy::{Deployment, Names};
+use vp_proto::status::ClusterStatus;
 
 use crate::failure::{EXIT_DEGRADED, Exit, Failure};
 use crate::terminal::Screen;
-use crate::view::{self, model::Status, table::Table};
+use crate::view::{self, table::Table};
 
 pub async fn run(cloud: &Cloud, screen: &Screen) -> Exit {
     let Deployment { names, stack, compute, .. } = &cloud.deployment;
@@ -22,7 +23,7 @@ pub async fn run(cloud: &Cloud, screen: &Screen) -> Exit {
         web_url = cloud.find_web_url().await.ok();
         match fetch_cluster_status(cloud).await {
             Ok(status) => {
-                health = status.health;
+                health = status.health.as_str().to_owned();
                 reasons = status.reasons;
             }
             Err(failure) => {
@@ -55,9 +56,9 @@ pub async fn run(cloud: &Cloud, screen: &Screen) -> Exit {
     Ok(if health == "healthy" { 0 } else { EXIT_DEGRADED })
 }
 
-async fn fetch_cluster_status(cloud: &Cloud) -> Result<Status, Failure> {
+async fn fetch_cluster_status(cloud: &Cloud) -> Result<ClusterStatus, Failure> {
     let cluster = cloud.connect_to_cluster().await?;
-    Ok(cluster.status().await?.into())
+    Ok(cluster.status().await?)
 }
 
 fn render_instances(instances: &[Instance], screen: &Screen) -> String {

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 use vp_aws::ec2::{Compute, InstanceState};
 use vp_deploy::cluster::Cluster;
-use vp_proto::v1::{ClusterStatus, Health, Lifecycle, NodeStatus};
+use vp_proto::status::{ClusterStatus, Health, Lifecycle, NodeStatus};
 
 use self::recovery::Recovery;
 use self::report::Report;
@@ -21,6 +21,7 @@ use crate::arguments::DrillArguments;
 use crate::context::Context;
 use crate::failure::{EXIT_DEGRADED, EXIT_INTERRUPTED, Exit, Failure};
 use crate::terminal::{Screen, start_spinner, until_ctrl_c};
+use crate::view::overview::strip_index;
 use crate::view::units::to_millis;
 use crate::{dev, view};
 
@@ -115,7 +116,7 @@ fn choose_target(status: &ClusterStatus, options: &DrillArguments) -> Result<Tar
         let coordinator = status
             .coordinators
             .iter()
-            .find(|coordinator| coordinator.id == id && !coordinator.instance_id.is_empty())
+            .find(|coordinator| coordinator.id == id && coordinator.instance.is_some())
             .ok_or_else(|| Failure::missing("coordinator", id, "vpctl status"))?;
         return Ok(Target::from_coordinator(coordinator));
     }
@@ -127,7 +128,7 @@ fn choose_target(status: &ClusterStatus, options: &DrillArguments) -> Result<Tar
     let node = status
         .nodes
         .iter()
-        .find(|node| node.instance_id == instance && node.lifecycle() == Lifecycle::Ready);
+        .find(|node| node.instance == instance && node.lifecycle == Lifecycle::Ready);
     let node = node.ok_or_else(|| {
         Failure::with_advice(format!("{instance} is not ready"), "`vpctl nodes` lists the others")
     })?;
@@ -138,15 +139,15 @@ fn choose_target(status: &ClusterStatus, options: &DrillArguments) -> Result<Tar
 /// overall, and then to the lowest id.
 fn find_busiest_node(status: &ClusterStatus, role: Option<&str>) -> Result<String, Failure> {
     let count_slots = |node: &NodeStatus| {
-        node.slots.iter().filter(|slot| role.is_none_or(|role| slot.role == role)).count()
+        node.slots.iter().filter(|slot| role.is_none_or(|role| strip_index(slot) == role)).count()
     };
     let ready = status
         .nodes
         .iter()
-        .filter(|node| node.lifecycle() == Lifecycle::Ready && count_slots(node) > 0);
+        .filter(|node| node.lifecycle == Lifecycle::Ready && count_slots(node) > 0);
     let busiest =
-        ready.max_by_key(|node| (count_slots(node), node.slots.len(), Reverse(&node.instance_id)));
-    busiest.map(|node| node.instance_id.clone()).ok_or_else(|| match role {
+        ready.max_by_key(|node| (count_slots(node), node.slots.len(), Reverse(&node.instance)));
+    busiest.map(|node| node.instance.clone()).ok_or_else(|| match role {
         Some(role) => Failure::missing("a holder of role", role, "vpctl roles"),
         None => Failure::with_advice(
             "no node holds a slot",
@@ -156,7 +157,7 @@ fn find_busiest_node(status: &ClusterStatus, role: Option<&str>) -> Result<Strin
 }
 
 fn refuse_without_tolerance(status: &ClusterStatus, force: bool) -> Result<(), Failure> {
-    if force || !matches!(status.health(), Health::NoTolerance | Health::QuorumLost) {
+    if force || !matches!(status.health, Health::NoTolerance | Health::QuorumLost) {
         return Ok(());
     }
     let reasons = status.reasons.join("; ");
@@ -237,21 +238,11 @@ async fn wait_until_restored(screen: &Screen, mut recovery: watch::Receiver<Reco
 
 #[cfg(test)]
 mod tests {
-    use vp_proto::v1::SlotRef;
-
     use super::*;
 
     fn node(id: &str, lifecycle: Lifecycle, slots: &[(&str, u32)]) -> NodeStatus {
-        let slots = slots
-            .iter()
-            .map(|(role, index)| SlotRef { role: (*role).to_owned(), index: *index })
-            .collect();
-        NodeStatus {
-            instance_id: id.to_owned(),
-            lifecycle: lifecycle.into(),
-            slots,
-            ..Default::default()
-        }
+        let slots = slots.iter().map(|(role, index)| format!("{role}-{index}")).collect();
+        NodeStatus { instance: id.to_owned(), lifecycle, slots, ..Default::default() }
     }
 
     fn cluster() -> ClusterStatus {
@@ -273,10 +264,10 @@ mod tests {
     #[test]
     fn without_tolerance_a_drill_is_refused_unless_forced() {
         let mut status = cluster();
-        status.set_health(Health::NoTolerance);
+        status.health = Health::NoTolerance;
         assert!(refuse_without_tolerance(&status, false).is_err());
         assert!(refuse_without_tolerance(&status, true).is_ok());
-        status.set_health(Health::Degraded);
+        status.health = Health::Degraded;
         assert!(refuse_without_tolerance(&status, false).is_ok());
     }
 }

@@ -9,13 +9,13 @@ use std::collections::BTreeMap;
 
 use vp_cluster::EventKind;
 use vp_common::role::Group;
-use vp_deploy::cluster::groups::Gate;
-use vp_proto::v1::{
-    ClusterStatus, CoordinatorStatus, Event, Lifecycle, NodeStatus, Phase, PlanReport, SlotStatus,
+use vp_proto::status::{
+    ClusterStatus, CoordinatorStatus, Event, Gate, Lifecycle, NodeStatus, Phase, PlanReport,
+    SlotStatus,
 };
 
 use super::report::{Report, SlotRecovery, Wait};
-use crate::view::model::{parse_event_kind, to_exit_code};
+use crate::commands::status::to_exit_code;
 
 /// The killed instance and its slots.
 #[derive(Debug, Clone, Default)]
@@ -39,26 +39,24 @@ impl Target {
         let slots = status
             .slots
             .iter()
-            .filter(|slot| slot.instance_id == node.instance_id)
-            .filter_map(|slot| Some((slot.slot.as_ref()?, slot.generation)))
-            .filter(|(slot, _)| !is_per_node(&slot.role))
-            .map(|(slot, generation)| (slot.to_string(), generation))
+            .filter(|slot| {
+                slot.instance.as_ref() == Some(&node.instance) && !is_per_node(&slot.role)
+            })
+            .map(|slot| (slot.slot.clone(), slot.generation))
             .collect();
 
         let group = node.group.clone();
-        let what = format!("{} ({}, {})", node.instance_id, node.zone, node.address);
-        Self { instance: node.instance_id.clone(), what, slots, coordinator: None, group }
+        let what = format!("{} ({}, {})", node.instance, node.zone, node.address);
+        Self { instance: node.instance.clone(), what, slots, coordinator: None, group }
     }
 
     /// Targets the instance of a coordinator, which holds no slot.
     pub fn from_coordinator(coordinator: &CoordinatorStatus) -> Self {
         let role = if coordinator.leader { "coordinator and leader" } else { "coordinator" };
-        let what = format!(
-            "{} ({role} {}, {})",
-            coordinator.instance_id, coordinator.id, coordinator.zone
-        );
+        let instance = coordinator.instance.clone().unwrap_or_default();
+        let what = format!("{instance} ({role} {}, {})", coordinator.id, coordinator.zone);
         Self {
-            instance: coordinator.instance_id.clone(),
+            instance,
             what,
             slots: BTreeMap::new(),
             coordinator: Some(coordinator.id),
@@ -90,7 +88,7 @@ fn count_ready_nodes(status: &ClusterStatus, group: &str) -> usize {
     status
         .nodes
         .iter()
-        .filter(|node| node.group == group && node.lifecycle() == Lifecycle::Ready)
+        .filter(|node| node.group == group && node.lifecycle == Lifecycle::Ready)
         .count()
 }
 
@@ -102,8 +100,11 @@ fn count_reachable_coordinators(status: &ClusterStatus) -> usize {
         .count()
 }
 
-fn slot_name(status: &SlotStatus) -> String {
-    status.slot.as_ref().map(ToString::to_string).unwrap_or_default()
+/// Returns `None` for a kind of event that only a newer coordinator knows.
+fn parse_event_kind(event: &Event) -> Option<EventKind> {
+    let mut fields = event.fields.clone();
+    fields.insert("kind".to_owned(), event.kind.as_str().into());
+    serde_json::from_value(fields.into()).ok()
 }
 
 /// Says what a slot still lacks, or returns `None` if it has recovered.
@@ -114,7 +115,7 @@ fn describe_slot_problem(slot: &SlotRecovery, status: &ClusterStatus) -> Option<
         (Some(_), Some(_)) => return None,
     };
     let mut text = format!("{} {problem}", slot.slot);
-    if let Some(current) = status.slots.iter().find(|other| slot_name(other) == slot.slot)
+    if let Some(current) = status.slots.iter().find(|other| other.slot == slot.slot)
         && !current.message.is_empty()
     {
         text += &format!(": {}", current.message);
@@ -128,11 +129,11 @@ impl Recovery {
         let blank = |slot: &String| SlotRecovery { slot: slot.clone(), ..SlotRecovery::default() };
         Self {
             slots: target.slots.keys().map(|slot| (slot.clone(), blank(slot))).collect(),
-            leader_was_target: target.coordinator.is_some_and(|id| id == before.leader_id),
+            leader_was_target: target.coordinator.is_some_and(|id| Some(id) == before.leader),
             ready_before: count_ready_nodes(before, &target.group),
             target,
             silent,
-            health_before: to_exit_code(before.health()),
+            health_before: to_exit_code(before.health),
             reachable_before: count_reachable_coordinators(before),
             ..Self::default()
         }
@@ -170,7 +171,7 @@ impl Recovery {
 
     /// Measures how long each gate blocks at least: from the first plan with it to the last one.
     pub fn on_plan(&mut self, at_ms: u64, plan: &PlanReport) {
-        for gate in plan.gates.iter().cloned().map(Gate::from) {
+        for gate in plan.gates.iter().cloned() {
             let key = (gate.subject.clone(), gate.blocked_by.clone());
             let Gate { subject, blocked_by, .. } = gate;
             let new = Wait { subject, blocked_by, from_ms: at_ms, waited_ms: 0 };
@@ -195,24 +196,22 @@ impl Recovery {
     }
 
     fn observe_slot(&mut self, at_ms: u64, status: &SlotStatus) {
-        let name = slot_name(status);
-        let Some(&old_generation) = self.target.slots.get(&name) else { return };
-        let Some(slot) = self.slots.get_mut(&name) else { return };
+        let Some(&old_generation) = self.target.slots.get(&status.slot) else { return };
+        let Some(slot) = self.slots.get_mut(&status.slot) else { return };
         let has_moved = status.generation > old_generation
-            && !status.instance_id.is_empty()
-            && status.instance_id != self.target.instance;
+            && status.instance.as_ref().is_some_and(|holder| *holder != self.target.instance);
         if !has_moved {
             return;
         }
 
         slot.placed_ms.get_or_insert(at_ms);
-        slot.to = Some(status.instance_id.clone());
-        if slot.proof.is_none() && !status.last_proof.is_empty() {
-            slot.proof = Some(status.last_proof.clone());
+        slot.to.clone_from(&status.instance);
+        if slot.proof.is_none() {
+            slot.proof.clone_from(&status.last_proof);
         }
 
         // If the slot moves again or its process restarts, only the last start counts.
-        match status.phase() {
+        match status.phase {
             Phase::Starting | Phase::Healthy | Phase::Unhealthy => {
                 slot.started_ms.get_or_insert(at_ms);
             }
@@ -221,7 +220,7 @@ impl Recovery {
             }
             Phase::Stopping => {}
         }
-        if status.phase() == Phase::Healthy {
+        if status.phase == Phase::Healthy {
             slot.healthy_ms.get_or_insert(at_ms);
         } else {
             slot.healthy_ms = None;
@@ -232,8 +231,8 @@ impl Recovery {
         let lifecycle = status
             .nodes
             .iter()
-            .find(|node| node.instance_id == self.target.instance)
-            .map(|node| node.lifecycle());
+            .find(|node| node.instance == self.target.instance)
+            .map(|node| node.lifecycle);
         match lifecycle {
             Some(Lifecycle::Lost) => {
                 self.detected_ms.get_or_insert(at_ms);
@@ -250,8 +249,8 @@ impl Recovery {
         let is_unreachable = status.coordinators.iter().any(|coordinator| {
             coordinator.id == id && !coordinator.reachable && !coordinator.leader
         });
-        let led_by_another = status.leader_id != 0 && status.leader_id != id;
-        if is_unreachable || self.leader_was_target && status.leader_id != id {
+        let led_by_another = status.leader.is_some() && status.leader != Some(id);
+        if is_unreachable || self.leader_was_target && status.leader != Some(id) {
             self.detected_ms.get_or_insert(at_ms);
         }
         if self.leader_was_target && led_by_another {
@@ -267,7 +266,7 @@ impl Recovery {
         } else if self.fenced_ms.is_none() && self.target.coordinator.is_none() {
             missing.push("there is no proof yet that the old instance is terminated".to_owned());
         }
-        if status.leader_id == 0 {
+        if status.leader.is_none() {
             missing.push("no coordinator leads".to_owned());
         }
         missing.extend(self.slots.values().filter_map(|slot| describe_slot_problem(slot, status)));
@@ -290,7 +289,7 @@ impl Recovery {
             ));
         }
 
-        if to_exit_code(status.health()) > self.health_before {
+        if to_exit_code(status.health) > self.health_before {
             missing.extend(status.reasons.iter().cloned());
             if status.reasons.is_empty() {
                 missing.push("the health is worse than before".to_owned());

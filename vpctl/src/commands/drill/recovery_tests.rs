@@ -1,24 +1,25 @@
 //! Tests of a drill's measurements on small clusters.
 
+use serde_json::json;
 use vp_cluster::Proof;
-use vp_proto::v1::Lifecycle::{Fenced, Lost, Ready};
-use vp_proto::v1::{GroupStatus, Health, ServiceStatus, SlotRef, SlotStatus};
+use vp_proto::status::Lifecycle::{Fenced, Lost, Ready};
+use vp_proto::status::{GroupStatus, Health, ServiceStatus};
 
 use super::*;
 
 fn slot(index: u32, generation: u64, instance: &str, phase: Phase) -> SlotStatus {
-    let slot = Some(SlotRef { role: "kafka".to_owned(), index });
     SlotStatus {
-        slot,
+        slot: format!("kafka-{index}"),
+        role: "kafka".to_owned(),
         generation,
-        instance_id: instance.to_owned(),
-        phase: phase.into(),
+        instance: Some(instance.to_owned()),
+        phase,
         ..Default::default()
     }
 }
 
 fn node(id: &str, lifecycle: Lifecycle) -> NodeStatus {
-    NodeStatus { instance_id: id.to_owned(), lifecycle: lifecycle.into(), ..Default::default() }
+    NodeStatus { instance: id.to_owned(), lifecycle, ..Default::default() }
 }
 
 fn cluster(health: Health, nodes: &[(&str, Lifecycle)], slots: Vec<SlotStatus>) -> ClusterStatus {
@@ -29,8 +30,8 @@ fn cluster(health: Health, nodes: &[(&str, Lifecycle)], slots: Vec<SlotStatus>) 
         ..Default::default()
     });
     ClusterStatus {
-        leader_id: 1,
-        health: health.into(),
+        leader: Some(1),
+        health,
         coordinators: coordinators.collect(),
         nodes: nodes.iter().map(|(id, lifecycle)| node(id, *lifecycle)).collect(),
         slots,
@@ -112,7 +113,7 @@ fn a_lost_leader_is_detected_when_another_one_leads_and_is_missing_until_it_retu
         Recovery::new(Target::from_coordinator(&before.coordinators[0]), &before, false);
 
     let mut after = cluster(Health::NoTolerance, &[("i-2", Ready)], vec![]);
-    after.leader_id = 2;
+    after.leader = Some(2);
     after.coordinators[0].leader = false;
     after.coordinators[0].reachable = false;
     after.coordinators[1].leader = true;
@@ -130,8 +131,9 @@ fn a_lost_leader_is_detected_when_another_one_leads_and_is_missing_until_it_retu
 fn events_contain_the_proof_and_come_before_the_next_status() {
     let mut recovery = start_drill();
     let event = |subject: &str, kind: EventKind| {
-        let event = Event { subject: subject.to_owned(), ..Default::default() };
-        event.with_json(serde_json::to_value(kind).expect("it can be written"))
+        let mut fields = json!(kind).as_object().cloned().expect("an object");
+        let kind = serde_json::from_value(fields.remove("kind").expect("a tag")).expect("a code");
+        Event { subject: subject.to_owned(), kind, fields, ..Default::default() }
     };
     recovery.on_event(900, &event("i-9", EventKind::NodeLost { silent_ms: 900 }));
     assert_eq!(recovery.report().detected_ms, None, "another node's loss is not ours");

@@ -8,7 +8,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 use vp_common::role::Group;
 use vp_deploy::cluster::Cluster;
-use vp_proto::v1::{ClusterStatus, Lifecycle, NodeStatus};
+use vp_proto::status::{ClusterStatus, Lifecycle, NodeStatus};
 
 use super::report::{Stage, render_stages};
 use crate::arguments::DrillArguments;
@@ -89,15 +89,15 @@ pub async fn run(
 fn list_staying_workers(status: &ClusterStatus) -> impl Iterator<Item = &NodeStatus> {
     status.nodes.iter().filter(|node| {
         node.group == Group::Workers.as_str()
-            && node.lifecycle() == Lifecycle::Ready
-            && node.leaving.is_empty()
+            && node.lifecycle == Lifecycle::Ready
+            && node.leaving.is_none()
     })
 }
 
 /// Chooses the named worker, or else the one with the lowest id.
 fn choose_worker(status: &ClusterStatus, name: Option<&str>) -> Result<String, Failure> {
     let named = name.map(|name| find_node(status, name)).transpose()?;
-    let ids = list_staying_workers(status).map(|node| &node.instance_id);
+    let ids = list_staying_workers(status).map(|node| &node.instance);
     let chosen = ids.filter(|id| named.as_ref().is_none_or(|named| named == *id)).min();
     chosen.cloned().ok_or_else(|| {
         let problem = match named {
@@ -129,7 +129,7 @@ impl Report {
     }
 
     fn on_status(&mut self, at_ms: u64, status: &ClusterStatus) {
-        if list_staying_workers(status).any(|node| node.instance_id == self.instance) {
+        if list_staying_workers(status).any(|node| node.instance == self.instance) {
             return;
         }
         self.noticed_ms.get_or_insert(at_ms);
@@ -167,17 +167,17 @@ impl Report {
 
 #[cfg(test)]
 mod tests {
-    use vp_proto::v1::GroupStatus;
+    use vp_proto::status::GroupStatus;
 
     use super::*;
 
     /// Each node is given as its id, its group and why it leaves. The group `workers` has size 1.
     fn cluster(nodes: &[(&str, &str, &str)]) -> ClusterStatus {
         let node = |(id, group, leaving): &(&str, &str, &str)| NodeStatus {
-            instance_id: (*id).to_owned(),
+            instance: (*id).to_owned(),
             group: (*group).to_owned(),
-            leaving: (*leaving).to_owned(),
-            lifecycle: Lifecycle::Ready.into(),
+            leaving: (!leaving.is_empty()).then(|| (*leaving).to_owned()),
+            lifecycle: Lifecycle::Ready,
             ..Default::default()
         };
         let groups = vec![GroupStatus { name: "workers".into(), size: 1, ..Default::default() }];

@@ -1,7 +1,7 @@
 //! The checks of the stack and its instances. They ask EC2 too, instead of relying on the cluster.
 
 use vp_deploy::cluster::startup::{describe_progress, has_started};
-use vp_proto::v1::{ClusterStatus, GroupStatus, Membership, SlotStatus};
+use vp_proto::status::{ClusterStatus, GroupStatus, SlotStatus};
 
 use super::network;
 use super::verification::{Bounds, CheckResult, Verification, WORKERS, fail};
@@ -40,17 +40,17 @@ async fn require_health(run: &Verification<'_>) -> Result<ClusterStatus, Failure
 pub async fn check_node(run: &Verification<'_>) -> CheckResult {
     let before = require_health(run).await?;
     let list_stateful_slots = |instance: &str| -> Vec<&SlotStatus> {
-        let held = before.slots.iter().filter(|slot| slot.instance_id == instance);
-        held.filter(|slot| !slot.volume_id.is_empty()).collect()
+        let held = before.slots.iter().filter(|slot| slot.instance.as_deref() == Some(instance));
+        held.filter(|slot| slot.volume.is_some()).collect()
     };
     let candidates =
-        before.nodes.iter().filter(|node| !list_stateful_slots(&node.instance_id).is_empty());
+        before.nodes.iter().filter(|node| !list_stateful_slots(&node.instance).is_empty());
     let Some(node) = candidates.max_by_key(|node| node.slots.len()) else {
         return fail("no node has a volume");
     };
     let recovery = run_drill(run, Target::from_node(node, &before), &before).await?;
 
-    let moved = list_stateful_slots(&node.instance_id);
+    let moved = list_stateful_slots(&node.instance);
     for slot in &moved {
         let confirm = async || confirm_volume_moved(run, slot).await;
         run.retry("following the volumes", run.grace_period(), confirm).await?;
@@ -60,19 +60,21 @@ pub async fn check_node(run: &Verification<'_>) -> CheckResult {
 
 /// Fails unless the slot has kept its volume, and EC2 has attached that to the new holder.
 async fn confirm_volume_moved(run: &Verification<'_>, old: &SlotStatus) -> Result<(), Failure> {
-    let id = &old.volume_id;
+    let id = old.volume.as_deref().unwrap_or_default();
     let slots = run.cluster.status().await?.slots;
-    let Some(new) = slots.iter().find(|new| new.slot == old.slot && new.volume_id == *id) else {
+    let Some(new) = slots.iter().find(|new| new.slot == old.slot && new.volume == old.volume)
+    else {
         return fail(format!("{id} no longer belongs to its slot"));
     };
-    if new.instance_id == old.instance_id {
+    if new.instance == old.instance {
         return fail(format!("the slot of {id} has not moved"));
     }
 
+    let holder = new.instance.as_deref().unwrap_or("any instance");
     let volumes = run.cloud.deployment.compute.list_slot_volumes(&run.cloud.config.name).await?;
     let listed = volumes.into_iter().find(|listed| listed.volume.id == *id);
-    if listed.and_then(|listed| listed.volume.attached_to).as_ref() != Some(&new.instance_id) {
-        return fail(format!("{id} is not attached to {}", new.instance_id));
+    if listed.and_then(|listed| listed.volume.attached_to).as_deref() != Some(holder) {
+        return fail(format!("{id} is not attached to {holder}"));
     }
     Ok(())
 }
@@ -87,8 +89,8 @@ pub async fn check_coordinator(run: &Verification<'_>) -> CheckResult {
     let confirm_successor = async || {
         let coordinators = run.cluster.status().await?.coordinators;
         let has_successor = coordinators.iter().any(|new| {
-            let is_voter = new.state() == Membership::Voter;
-            new.id == leader.id && new.instance_id != leader.instance_id && is_voter
+            let is_voter = new.state.as_deref() == Some("voter");
+            new.id == leader.id && new.instance != leader.instance && is_voter
         });
         if has_successor { Ok(()) } else { fail("it has not become a voter") }
     };

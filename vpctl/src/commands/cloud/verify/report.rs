@@ -10,11 +10,11 @@ use serde_json::{Value, json};
 use vp_common::clock::unix_ms;
 use vp_deploy::cluster::Cluster;
 use vp_deploy::rollout::Cloud;
+use vp_proto::status::{ClusterStatus, Event, PlanReport};
 
 use crate::arguments::Check;
 use crate::failure::Failure;
 use crate::terminal::{Screen, Style};
-use crate::view::model::{Event, Plan, Status};
 use crate::view::render_lines;
 use crate::view::units::{format_duration, to_millis};
 
@@ -68,8 +68,8 @@ pub struct Report {
     checks: Vec<CheckRecord>,
     /// The commands that undo what the run has left changed.
     pub not_undone: Vec<String>,
-    status: Option<Status>,
-    plan: Option<Plan>,
+    status: Option<ClusterStatus>,
+    plan: Option<PlanReport>,
     events: Vec<Event>,
 }
 
@@ -118,12 +118,12 @@ impl Report {
         self.passed = self.count(Outcome::Passed) > 0
             && !self.has_failure()
             && self.count(Outcome::Interrupted) == 0;
-        self.status = cluster.status().await.ok().map(Status::from);
-        self.plan = cluster.plan().await.ok().map(Plan::from);
+        self.status = cluster.status().await.ok();
+        self.plan = cluster.plan().await.ok();
 
         let Ok(mut events) = cluster.events(0, false).await else { return };
         while let Ok(Some(event)) = events.message().await {
-            self.events.push(event.into());
+            self.events.push(event);
         }
     }
 
