@@ -164,8 +164,11 @@ fn missing_components(options: &UpOptions) -> Vec<String> {
 fn too_little(options: &UpOptions, disk_mib: Option<u64>, memory_mib: Option<u64>) -> Vec<String> {
     let mut missing = Vec::new();
     if let Some(free) = disk_mib.filter(|free| *free < MIN_DISK_MIB) {
+        // A region that was killed still has its volumes.
+        let has_volumes = options.state.join("volumes").exists();
+        let advice = if has_volumes { "; `vpctl dev stop` deletes its volumes" } else { "" };
         missing.push(format!(
-            "{free} MiB of disk are free for {}: {MIN_DISK_MIB} MiB are needed",
+            "{free} MiB of disk are free for {}: {MIN_DISK_MIB} MiB are needed{advice}",
             options.state.display()
         ));
     }
@@ -325,6 +328,7 @@ mod tests {
     use std::path::PathBuf;
 
     use super::*;
+    use crate::region::{record::MARK, stop};
 
     #[test]
     fn a_network_of_machines_is_one_that_no_route_leads_to() {
@@ -399,6 +403,23 @@ mod tests {
             1,
             "without a cluster, memory is not checked"
         );
+    }
+
+    #[tokio::test]
+    async fn stop_frees_the_disk_space_of_volumes_and_keeps_the_buckets() {
+        let directory = tempfile::tempdir().unwrap();
+        let wanted = UpOptions::new("dev", directory.path().into());
+        std::fs::write(wanted.state.join(MARK), "").unwrap();
+        for data in ["volumes/vol-1", "s3/dev-results"] {
+            std::fs::create_dir_all(wanted.state.join(data)).unwrap();
+        }
+        let advises_stop = || too_little(&wanted, Some(0), None)[0].contains("vpctl dev stop");
+        assert!(advises_stop());
+
+        stop(&wanted.state, None, &mut |_| ()).await.unwrap();
+        assert!(!wanted.state.join("volumes/vol-1").exists());
+        assert!(wanted.state.join("s3/dev-results").exists());
+        assert!(!advises_stop());
     }
 
     #[test]

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::Context;
+use vp_common::files::allow_missing;
 
 use super::error::RegionError;
 use super::lock;
@@ -53,7 +54,8 @@ pub async fn down(
     Ok(())
 }
 
-/// Ends the processes of the region in `state`, and keeps all its files.
+/// Ends the processes of the region in `state`, and keeps all its files except the volumes. No
+/// later cluster can use those, and `up` checks the free disk space before it cleans up.
 ///
 /// # Errors
 /// Those of [`down`], and `Absent` if the directory is missing.
@@ -67,7 +69,12 @@ pub async fn stop(
     }
     let _lock = lock::take(state, PATIENCE, progress).await?;
     let record = load_record(state, name)?;
-    end_processes(state, record.as_ref(), progress).await
+    end_processes(state, record.as_ref(), progress).await?;
+
+    let volumes = state.join("volumes");
+    allow_missing(std::fs::remove_dir_all(&volumes))
+        .with_context(|| format!("removing {}", volumes.display()))?;
+    Ok(())
 }
 
 /// Checks that the directory is the expected region's, and reads its record if that is intact.
