@@ -25,6 +25,7 @@ use crate::{
     invariant,
     network::Machine,
     process::{Process, slot_id},
+    quorums::ServiceHistory,
     world::World,
 };
 
@@ -159,10 +160,21 @@ impl StateMachine for Recorder {
     }
 }
 
+/// What was true when a coordinator ran.
+#[derive(Clone, Copy)]
+pub struct Moment {
+    pub time: Time,
+    /// The age of the last report of the driver's work.
+    pub signal_age: Time,
+}
+
 /// What the checks remember.
 #[derive(Default)]
 pub struct Checks {
     pub group: GroupChecks,
+    pub service: ServiceHistory,
+    /// By the coordinator's wall clock in milliseconds, with which it stamps its proposals.
+    pub moments: BTreeMap<u64, Moment>,
     /// Since when all slots are healthy.
     pub healthy_since: Option<Time>,
     /// The highest generation of each slot that was started.
@@ -210,7 +222,10 @@ impl World {
     }
 
     fn check_transition(&mut self, transition: &Transition) {
-        self.check_scaling(&transition.command, transition.proposed_ms, transition.size);
+        // The entries of a founding have no proposer.
+        let founding = Moment { time: self.now, signal_age: 0 };
+        let proposed = *self.checks.moments.get(&transition.proposed_ms).unwrap_or(&founding);
+        self.check_scaling(&transition.command, proposed, transition.size);
         transition.fenced_voters.iter().for_each(|instance| self.check_fenced_voter(instance));
         match &transition.command {
             Command::NodeFenced { node } if !self.is_terminated(node) => {
@@ -223,6 +238,9 @@ impl World {
             let (Some(holder), Some(new)) = (&old.holder, transition.after.get(id)) else {
                 continue;
             };
+            if new.releasing && !old.releasing {
+                self.check_voluntary_stop(&transition.after, id, proposed.time);
+            }
             if new.holder != old.holder || new.generation != old.generation {
                 self.outcome.moves += 1;
                 // Two copies of these do no harm.
@@ -322,6 +340,8 @@ impl World {
         let is_healthy = self.unhealthy().is_empty();
         let since = self.checks.healthy_since.unwrap_or(self.now);
         self.checks.healthy_since = is_healthy.then_some(since);
+        self.check_status();
+
         let Some(leader) = self.leader() else { return };
         let mut state = leader.state().without_history();
         let obs = leader.observations();

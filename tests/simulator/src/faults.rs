@@ -4,13 +4,16 @@
 use std::collections::BTreeSet;
 
 use vp_cluster::{Command, Group, Launch, Lifecycle, NodeId, failure_detector};
+use vp_common::role::Fencing;
 use vp_proto::v1::Notice;
 
 use crate::{
     clock::{MS, SECOND, Time},
+    gray_failures::Defect,
     network::{Blocked, Machine},
+    process::slot_id,
     scaling::plan::TYPES,
-    scenario::{Fault, Kind},
+    scenario::{Fault, Kind, Slowness},
     world::World,
 };
 
@@ -18,6 +21,7 @@ impl World {
     /// Returns when the faults have ended.
     pub fn schedule_faults(&mut self) -> Time {
         self.checks.has_only_short_failures = self.plan.kind == Kind::ShortFailures;
+        self.ec2.is_slow = self.plan.slowness != Slowness::Never;
         if self.plan.kind.disturbs_starts() {
             self.failing_steps_permille = *self.random.pick(&[20, 100, 300]);
         }
@@ -43,6 +47,7 @@ impl World {
         self.checks.braked.clear();
         self.network.heal();
         self.failing_steps_permille = 0;
+        self.ec2.is_slow = self.plan.slowness == Slowness::UntilHealed;
         self.undo_drains();
     }
 
@@ -97,10 +102,15 @@ impl World {
             Fault::Clock => self.random.chance(300),
             _ => false,
         };
+        let hits_member = self.plan.kind == Kind::Operations
+            || matches!(fault, Fault::CrashLoopAndLostNode | Fault::NeverAttaches);
         let (machines, preferred, permille) = if hits_coordinator {
             let is_up =
                 |id: &Machine| self.coordinators[id].process.is_some() && !self.is_paused(*id);
             ((1..=3).filter(is_up).collect(), self.leader_machine(), 500)
+        } else if hits_member {
+            let members = self.processes.values().filter(|p| p.fencing == Fencing::Quorum);
+            (members.map(|process| process.host).collect(), None, 0)
         } else {
             (self.agents(), holder, 300)
         };
@@ -214,13 +224,22 @@ impl World {
                 self.drain(victim, true);
                 self.queue.push(end, move |world| world.drain(victim, false));
             }
+            Fault::Move => self.move_slot(victim, end),
             Fault::Spot => self.announce(victim, Notice::Spot),
             Fault::Maintenance => self.announce(victim, Notice::Maintenance),
             Fault::NoCapacity => self.scaling.no_capacity_until = end,
+            // This may outlast all other faults, and the deadline of a replacement.
+            Fault::Quota => self.scaling.quota_until = now + self.random.range(30, 400) * SECOND,
             Fault::NeverJoins => self.scaling.broken_until = end,
             Fault::DriverBlind => self.scaling.blind_until = end,
             Fault::ByHand => self.change_by_hand(victim),
-            Fault::CrashLoop => self.break_role(victim),
+            Fault::CrashLoop => self.break_role(victim, Defect::CrashLoop),
+            Fault::CrashLoopAndLostNode => self.break_member_and_kill_peer(victim, end),
+            Fault::NeverServes => self.break_role(victim, Defect::NeverServes),
+            Fault::NeverAttaches => {
+                self.ec2.breaks_attachments_in = Some(self.hosts[&victim].zone);
+                self.terminate(&format!("i-{victim}"));
+            }
             Fault::FaultyWorker => self.break_tasks(),
             Fault::BadImage => self.break_image(),
             Fault::StuckVolumes => {
@@ -234,7 +253,22 @@ impl World {
                 let image = format!("ami-{}", self.random.range(1, 4));
                 self.start_resize(group, Launch { instance_type, image });
             }
+            Fault::Upgrade => self.start_upgrade(),
         }
+    }
+
+    /// An operator moves one slot of a machine, and cancels that at `end` if it still waits.
+    fn move_slot(&mut self, machine: Machine, end: Time) {
+        let slots: Vec<_> = self.processes_on(machine).map(|p| slot_id(&p.slot)).collect();
+        let Some(leader) = self.leader_machine().filter(|_| !slots.is_empty()) else { return };
+        let slot = self.random.pick(&slots).clone();
+        self.propose(leader, Command::MoveSlot { slot: slot.clone(), to: None, empty_disk: false });
+
+        self.queue.push(end, move |world| {
+            if let Some(leader) = world.leader_machine() {
+                world.propose(leader, Command::CancelMove { slot });
+            }
+        });
     }
 
     /// So many agents that the brake must be on when they are silent.

@@ -1,7 +1,7 @@
 //! Faults of instances that still send heartbeats. They do not end by themselves, so a run recovers
 //! only if the leader moves the role, or replaces the instance or the volume.
 
-use vp_cluster::{GateReason, Group, NodeId, Symptom, ensembles::start_gates, groups, planner};
+use vp_cluster::{GateReason, Group, NodeId, Symptom, groups};
 
 use crate::{
     clock::{SECOND, Time},
@@ -14,12 +14,26 @@ use crate::{
 const CANARY: Time = 10 * SECOND;
 
 /// What is wrong with an instance.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub enum Defect {
     /// This role exits after each start.
     CrashLoop(String),
+    /// This role runs, but fails its probe and takes no part in its quorum.
+    NeverServes(String),
+    /// Each further volume stays in the state `attaching`.
+    NeverAttaches,
     /// The driver reports this symptom of its tasks.
     Tasks(&'static str),
+}
+
+impl Defect {
+    /// The role that cannot serve because of it.
+    fn role(&self) -> Option<&str> {
+        match self {
+            Self::CrashLoop(role) | Self::NeverServes(role) => Some(role),
+            Self::NeverAttaches | Self::Tasks(_) => None,
+        }
+    }
 }
 
 impl World {
@@ -33,9 +47,25 @@ impl World {
         active.map(|host| host.number).filter(|machine| self.is_worker(*machine)).collect()
     }
 
+    /// Whether a slot could meet this defect and an earlier one. vp rightly stops replacing nodes
+    /// for a slot that fails on two of them, so such a run would need an operator.
+    fn is_second_defect(&self, machine: Machine, defect: &Defect) -> bool {
+        let zone = self.hosts[&machine].zone;
+        let core = self.hosts.values().filter(|host| !self.is_worker(host.number));
+        let mut defects = core.filter_map(|host| Some((host.zone, host.defect.as_ref()?)));
+        // A volume binds every other movable slot to its zone.
+        let hits_driver = |defect: &Defect| defect.role() == Some("driver");
+        defects.any(|(other_zone, other)| {
+            other_zone == zone || hits_driver(other) && hits_driver(defect)
+        })
+    }
+
     fn set_defect(&mut self, machine: Machine, defect: Defect) {
         // A further fault must not cure a crash loop, or a bad image would have a worker that runs.
         if matches!(self.hosts[&machine].defect, Some(Defect::CrashLoop(_))) {
+            return;
+        }
+        if !self.is_worker(machine) && self.is_second_defect(machine, &defect) {
             return;
         }
 
@@ -43,18 +73,33 @@ impl World {
         self.hosts.entry(machine).and_modify(|host| host.defect = Some(defect));
     }
 
-    /// Whether a core node or a volume has had a lasting fault. A quorum survives only one.
-    fn has_core_defect(&self) -> bool {
-        self.hosts.values().any(|host| host.defect.is_some() && !self.is_worker(host.number))
-            || self.volumes.values().any(|volume| volume.has_failed)
+    /// Gives one of the roles that serve on a machine a defect there.
+    pub fn break_role(&mut self, machine: Machine, defect: fn(String) -> Defect) {
+        let serving = self.processes_on(machine).filter(|process| process.is_healthy());
+        let roles: Vec<String> = serving.map(|process| process.slot.role().to_owned()).collect();
+        if !roles.is_empty() {
+            let role = self.random.pick(&roles).clone();
+            self.set_defect(machine, defect(role));
+        }
     }
 
-    pub fn break_role(&mut self, machine: Machine) {
-        let roles: Vec<String> =
-            self.processes_on(machine).map(|process| process.slot.role().to_owned()).collect();
-        if !roles.is_empty() && (self.is_worker(machine) || !self.has_core_defect()) {
-            let role = self.random.pick(&roles).clone();
-            self.set_defect(machine, Defect::CrashLoop(role));
+    /// The peer's machine dies before `end`, so the leader may or may not have noticed the loop.
+    pub fn break_member_and_kill_peer(&mut self, machine: Machine, end: Time) {
+        let role = *self.random.pick(&["zookeeper", "kafka"]);
+        self.set_defect(machine, Defect::CrashLoop(role.to_owned()));
+
+        let mut members = self.processes.values().filter(|process| process.slot.role() == role);
+        if let Some(peer) = members.find(|process| process.host != machine).map(|p| p.host) {
+            let at = self.now + self.random.below(end - self.now);
+            self.queue.push(at, move |world| world.host_dies(peer));
+        }
+    }
+
+    /// A volume is about to be attached to this machine.
+    pub fn break_attachments_if_due(&mut self, machine: Machine) {
+        let zone = self.hosts[&machine].zone;
+        if self.ec2.breaks_attachments_in.take_if(|broken| *broken == zone).is_some() {
+            self.set_defect(machine, Defect::NeverAttaches);
         }
     }
 
@@ -80,7 +125,8 @@ impl World {
     pub fn fail_volume(&mut self) {
         let healthy = self.processes.values().filter(|process| process.is_healthy());
         let in_use: Vec<String> = healthy.filter_map(|process| process.volume.clone()).collect();
-        if in_use.len() == self.volumes.len() && !self.has_core_defect() {
+        let has_failed = self.volumes.values().any(|volume| volume.has_failed);
+        if in_use.len() == self.volumes.len() && !has_failed {
             let id = self.random.pick(&in_use).clone();
             self.volumes.entry(id).and_modify(|volume| volume.has_failed = true);
         }
@@ -90,6 +136,12 @@ impl World {
         let defect = &self.hosts[&process.host].defect;
         matches!(defect, Some(Defect::CrashLoop(role)) if role == process.slot.role())
             || process.volume.as_ref().is_some_and(|id| self.volumes[id].has_failed)
+    }
+
+    /// Whether a process cannot serve, whatever its peers do.
+    pub fn is_broken(&self, process: &Process) -> bool {
+        let defect = self.hosts[&process.host].defect.as_ref();
+        defect.and_then(Defect::role) == Some(process.slot.role()) || self.must_crash(process)
     }
 
     /// The leader has decided to replace a node as faulty.
@@ -118,31 +170,6 @@ impl World {
             if matches!(gate.reason, GateReason::ReplacementsFail { .. }) {
                 self.terminate(&gate.subject);
             }
-        }
-    }
-
-    /// A member that has lost its node waits for a majority of the others, and vp stops none of
-    /// them meanwhile. If one is in a crash loop, the operator must terminate its instance.
-    pub fn terminate_blocking_member(&mut self) {
-        let Some(leader) = self.leader() else { return };
-        let state = leader.state();
-        let observations = leader.observations();
-        let awaits_majority = |role: &str| {
-            let slots = state.slots.keys().filter(|id| id.role.0 == role);
-            let gates = slots.filter_map(|id| start_gates::check(&state, &observations, id));
-            let mut reasons = gates.map(|gate| gate.reason);
-            let is_start_blocked = reasons.any(|reason| reason == GateReason::EnsembleUnreadable);
-
-            let (_, gates) = planner::plan(&state, &observations);
-            let no_majority = GateReason::RoleWithoutMajority { role: role.into() };
-            is_start_blocked || gates.iter().any(|gate| gate.reason == no_majority)
-        };
-
-        let blocking = self.hosts.values().filter(|host| host.is_active()).find(
-            |host| matches!(&host.defect, Some(Defect::CrashLoop(role)) if awaits_majority(role)),
-        );
-        if let Some(host) = blocking {
-            self.terminate(&format!("i-{}", host.number));
         }
     }
 

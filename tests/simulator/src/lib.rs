@@ -10,6 +10,7 @@
 //! process      the roles' processes, with their watchdogs
 //! scaling      node groups: Auto Scaling, the driver's load, resizes, and their rules
 //! check        the rules; the first broken one ends the run
+//! quorums      the rules for the majorities of ZooKeeper and Kafka, and for `status`
 //! ```
 //!
 //! The same seed gives exactly the same run: all randomness comes from the seed, events have one
@@ -28,6 +29,7 @@ pub mod gray_failures;
 pub mod invariant;
 pub mod network;
 pub mod process;
+pub mod quorums;
 pub mod region;
 pub mod runs;
 pub mod scaling;

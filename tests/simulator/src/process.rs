@@ -61,11 +61,20 @@ impl Process {
 #[derive(Default)]
 pub struct Ensembles {
     /// ZooKeeper's member list, once it has started.
-    zookeeper: Option<ObservedEnsemble>,
+    pub zookeeper: Option<ObservedEnsemble>,
     /// The ZooKeeper members that have written to a disk.
     written: BTreeSet<u32>,
     /// The address of each registered broker, and the end of its session.
     brokers: BTreeMap<u32, (String, Time)>,
+}
+
+impl Ensembles {
+    /// A broker no longer renews its session.
+    fn abandon_session(&mut self, broker: u32, now: Time) {
+        if let Some((_, end)) = self.brokers.get_mut(&broker) {
+            *end = (now + KAFKA_SESSION).min(*end);
+        }
+    }
 }
 
 pub fn slot_id(slot: &Slot) -> SlotId {
@@ -88,6 +97,7 @@ impl World {
         self.trace(|| format!("{slot} starts on {host}, generation {generation}, pid {pid}"));
         self.check_start(&process);
         self.write_volume(&process);
+        self.checks.service.record(slot_id(&process.slot), process.generation, false, self.now);
         self.processes.insert(pid, process);
         self.watchdog(pid);
         self.queue.push(ready, move |world| world.probe(pid));
@@ -151,10 +161,8 @@ impl World {
     pub fn end_process(&mut self, pid: i32) {
         let Some(process) = self.processes.remove(&pid) else { return };
         self.trace(|| format!("process {pid} of {} on {} ends", process.slot, process.host));
-        if let Some((_, end)) = self.ensembles.brokers.get_mut(&process.member)
-            && process.slot.role() == "kafka"
-        {
-            *end = self.now + KAFKA_SESSION;
+        if process.slot.role() == "kafka" {
+            self.ensembles.abandon_session(process.member, self.now);
         }
         self.wake_agent(process.host);
     }
@@ -166,6 +174,12 @@ impl World {
         }
         let host = process.host;
         let is_healthy = self.is_serving(process);
+        let is_broken = self.is_broken(process);
+        if process.fencing == Fencing::Quorum {
+            let id = slot_id(&process.slot);
+            let serves = is_healthy && process.is_running();
+            self.checks.service.record(id, process.generation, serves, self.now);
+        }
         if is_healthy != process.is_healthy() {
             self.wake_agent(host);
         }
@@ -183,12 +197,17 @@ impl World {
                 let session = (self.hosts[&host].address.clone(), Time::MAX);
                 self.ensembles.brokers.insert(process.member, session);
             }
+            "kafka" if is_broken => self.ensembles.abandon_session(process.member, self.now),
             _ => {}
         }
         self.queue.push(self.now + 500 * MS, move |world| world.probe(pid));
     }
 
-    fn is_serving(&self, process: &Process) -> bool {
+    /// Neither a ZooKeeper server nor a broker serves while ZooKeeper has no majority.
+    pub fn is_serving(&self, process: &Process) -> bool {
+        if self.is_broken(process) {
+            return false;
+        }
         match (process.slot.role(), &self.ensembles.zookeeper) {
             ("zookeeper", None) => {
                 let is_founder = process.params.get("join").is_some_and(|join| join == "founder");
@@ -201,8 +220,9 @@ impl World {
         }
     }
 
-    fn is_member_running(&self, member: u32) -> bool {
-        self.processes.values().any(|process| {
+    /// The running process of a ZooKeeper member.
+    fn find_server(&self, member: u32) -> Option<&Process> {
+        self.processes.values().find(|process| {
             process.slot.role() == "zookeeper"
                 && process.member == member
                 && process.is_running()
@@ -211,8 +231,8 @@ impl World {
     }
 
     fn has_quorum(&self, list: &ObservedEnsemble) -> bool {
-        let running = list.voters.keys().filter(|member| self.is_member_running(**member)).count();
-        running * 2 > list.voters.len()
+        let servers = list.voters.keys().filter_map(|member| self.find_server(*member));
+        servers.filter(|server| !self.is_broken(server)).count() * 2 > list.voters.len()
     }
 
     /// Kafka's records in ZooKeeper. Each broker has a replica of each partition.
@@ -227,6 +247,7 @@ impl World {
         ObservedKafka {
             in_sync: registered.keys().copied().collect(),
             under_replicated: if registered.is_empty() { 0 } else { missing },
+            at_min_in_sync: usize::from(registered.len() == BROKERS - 1),
             registered,
             ..ObservedKafka::default()
         }
@@ -257,7 +278,7 @@ impl World {
             let how = format!("{} voters after {} was added", list.voters.len(), change.slot);
             self.violation("ZooKeeper has too many voters", how);
         }
-        if let Some(member) = new.into_iter().find(|member| !self.is_member_running(*member)) {
+        if let Some(member) = new.into_iter().find(|member| self.find_server(*member).is_none()) {
             self.violation("a voter that is not in sync", format!("member {member} does not run"));
         }
         let subject = change.slot.to_string();

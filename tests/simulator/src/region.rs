@@ -20,11 +20,15 @@ use vp_proto::v1::Notice;
 use crate::{
     agent::{Host, machine},
     clock::{MS, MachineClock, SECOND, Time},
+    gray_failures::Defect,
     network::Machine,
     scaling::plan::TYPES,
     tasks::{Effects, LocalFuture},
     world::World,
 };
+
+/// How much longer than usual a slow boot or termination takes at most.
+const LONGEST_DELAY: Time = 110 * SECOND;
 
 /// The faults of EC2.
 #[derive(Default)]
@@ -36,6 +40,12 @@ pub struct Ec2Faults {
     pub lost_zone: (Machine, Time),
     /// Attachments and detachments that begin before this time do not end by themselves.
     pub volumes_stick_until: Time,
+    /// No volume ever attaches to the next instance in this zone that is to get one.
+    pub breaks_attachments_in: Option<Machine>,
+    /// Boots and terminations that begin now may take two minutes.
+    pub is_slow: bool,
+    /// When the coordinator made the call that is being executed.
+    pub call_began: Time,
 }
 
 #[derive(Default)]
@@ -88,8 +98,10 @@ impl SimRegion {
             let is_silent = world.now < world.ec2.silent_until;
             let (low, high) =
                 if is_silent { (2 * SECOND, 8 * SECOND) } else { (10 * MS, 120 * MS) };
-            let at = world.now + world.random.range(low, high);
+            let began = world.now;
+            let at = began + world.random.range(low, high);
             world.queue.push(at, move |world| {
+                world.ec2.call_began = began;
                 let is_silent = world.now < world.ec2.silent_until;
                 let result = (!is_silent || world.random.chance(400)).then(|| execute(world));
                 if let Some(result) = result.filter(|_| !is_silent) {
@@ -252,6 +264,15 @@ impl World {
         if self.now < until { self.now.saturating_sub(age) } else { self.now }
     }
 
+    /// Draws the time that a boot or a termination takes in addition to its usual seconds.
+    pub fn draw_aws_delay(&mut self) -> Time {
+        if !self.ec2.is_slow {
+            return 0;
+        }
+        let any = self.random.below(LONGEST_DELAY);
+        *self.random.pick(&[0, any, any, LONGEST_DELAY])
+    }
+
     fn describe_volume(&self, id: String) -> Option<ec2::Volume> {
         let volume = self.volumes.get(&id)?;
         let state = match volume.host {
@@ -270,11 +291,17 @@ impl World {
     fn attach(&mut self, volume: &str, instance: &str) -> Result<(), CloudError> {
         let host = self.host(instance).filter(|host| host.state() == InstanceState::Running);
         let host = host.map(|host| (host.number, format!("z{}", host.zone)));
+        if let Some((machine, _)) = host {
+            self.break_attachments_if_due(machine);
+        }
+
         if let (Some((host, zone)), Some(volume)) = (host, self.volumes.get_mut(volume))
             && volume.zone == zone
             && volume.host.is_none_or(|other| other == host)
         {
-            if volume.host.is_none() && self.now < self.ec2.volumes_stick_until {
+            let never_attaches = self.hosts[&host].defect == Some(Defect::NeverAttaches);
+            let sticks = never_attaches || self.now < self.ec2.volumes_stick_until;
+            if volume.host.is_none() && sticks {
                 volume.is_in_transition = true;
                 volume.is_stuck = true;
             }
@@ -336,6 +363,7 @@ impl World {
 
     /// Starts an instance. Its agent starts `boot` after EC2 shows it as running.
     pub fn launch(&mut self, zone: Machine, boot: Time) -> Machine {
+        let boot = boot + self.draw_aws_delay();
         let number = 100 + self.hosts.len() as Machine;
         self.trace(|| format!("instance {number} is pending in zone {zone}"));
         self.clocks.insert(number, MachineClock::new(self.now, &mut self.random));
@@ -374,7 +402,7 @@ impl World {
         self.trace(|| format!("instance {machine} is shutting down"));
         let end = self.now + self.random.range(50 * MS, 3 * SECOND);
         self.queue.push(end, move |world| world.host_dies(machine));
-        let shown = end + self.random.range(10 * MS, 6 * SECOND);
+        let shown = end + self.random.range(10 * MS, 6 * SECOND) + self.draw_aws_delay();
         self.queue.push(shown, move |world| {
             if let Some(host) = world.hosts.get_mut(&machine) {
                 host.states.push((world.now, InstanceState::Terminated));

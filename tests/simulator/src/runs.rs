@@ -98,9 +98,19 @@ impl std::fmt::Display for Total {
         )?;
         writeln!(f, "{successors} coordinators joined as successors")?;
         writeln!(f, "{broken} violations")?;
-        for (seed, violation) in violations.iter().take(10) {
-            writeln!(f, "  seed {seed}: {violation}")?;
-            writeln!(f, "    replay: tests/simulator/run --seed {seed} --trace")?;
+
+        // A frequent violation must not hide a rare one.
+        let mut seeds_by_rule: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
+        for (seed, violation) in violations {
+            let rule = violation.split(':').next().unwrap_or_default();
+            seeds_by_rule.entry(rule).or_default().push(*seed);
+        }
+        for (rule, seeds) in seeds_by_rule {
+            writeln!(f, "{} times: {rule}", seeds.len())?;
+            for seed in seeds.iter().take(5) {
+                writeln!(f, "  seed {seed}: {}", violations[seed])?;
+                writeln!(f, "    replay: tests/simulator/run --seed {seed} --trace")?;
+            }
         }
         Ok(())
     }

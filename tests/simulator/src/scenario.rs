@@ -56,12 +56,17 @@ pub enum Fault {
     LeaseEnd,
     /// Most nodes send no heartbeats, so the brake must be on.
     MassSilence,
+    /// An operator drains a node, and later undoes that.
     Drain,
+    /// An operator moves a slot, and later cancels that.
+    Move,
     /// An instance gets a spot notice, and is terminated two minutes later.
     Spot,
     Maintenance,
     /// Launches fail.
     NoCapacity,
+    /// Launches fail for minutes, because the account has reached its vCPU quota.
+    Quota,
     /// New instances run, but their agents never start.
     NeverJoins,
     /// The driver does not know its work.
@@ -70,8 +75,16 @@ pub enum Fault {
     ByHand,
     ResizeCore,
     ResizeWorkers,
+    /// Both groups get a new image.
+    Upgrade,
     /// From now on, one role exits after each start on one node.
     CrashLoop,
+    /// A quorum's member is in a crash loop on its node, and the node of another one dies.
+    CrashLoopAndLostNode,
+    /// From now on, one role runs on one node, but never serves there.
+    NeverServes,
+    /// An instance is terminated, and no volume attaches to the next one that needs one.
+    NeverAttaches,
     /// A worker looks healthy, but the driver finds that its tasks fail, hang or crawl.
     FaultyWorker,
     /// The role of the workers exits after each start, also on new instances.
@@ -87,6 +100,8 @@ pub enum Fault {
 pub enum Kind {
     /// Faults of nodes, coordinators, groups and volumes overlap. This needs node groups.
     Everything,
+    /// An operator changes `core` while its nodes die or are faulty. This needs node groups.
+    Operations,
     /// Many faults of processes, machines and the network.
     Mixed,
     /// Only coordinators and agents fail, and recover soon: no slot may stop or move.
@@ -107,7 +122,12 @@ pub enum Kind {
 impl Kind {
     /// How long load and faults last.
     pub fn length(self) -> Time {
-        if self == Self::Everything { 120 * SECOND } else { 60 * SECOND }
+        match self {
+            // Faults must still begin when a replacement has booted slowly.
+            Self::Operations => 180 * SECOND,
+            Self::Everything => 120 * SECOND,
+            _ => 60 * SECOND,
+        }
     }
 
     /// Whether the steps of a coordinator's start fail too.
@@ -182,7 +202,48 @@ const OTHERS: &[Fault] = &[
     Fault::BadImage,
     Fault::StuckVolumes,
     Fault::FailVolume,
+    Fault::Move,
+    Fault::Quota,
+    Fault::Upgrade,
+    Fault::NeverServes,
+    Fault::NeverAttaches,
 ];
+
+/// `Kind::Operations` alternates between these and `CORE_FAULTS`.
+const OPERATIONS: &[Fault] = &[
+    Fault::Drain,
+    Fault::Drain,
+    Fault::Drain,
+    Fault::Move,
+    Fault::Move,
+    Fault::Move,
+    Fault::ResizeCore,
+    Fault::Upgrade,
+];
+
+const CORE_FAULTS: &[Fault] = &[
+    Fault::KillHost,
+    Fault::KillHost,
+    Fault::TerminateHost,
+    Fault::TerminateHost,
+    Fault::KillCoordinator,
+    Fault::KillCoordinator,
+    Fault::KillRole,
+    Fault::CrashLoop,
+    Fault::CrashLoopAndLostNode,
+    Fault::NeverServes,
+    Fault::NeverAttaches,
+    Fault::Quota,
+];
+
+/// When a boot or a termination may take two minutes, as on AWS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Slowness {
+    Never,
+    DuringFaults,
+    /// This is rare, because such a run is the most expensive.
+    UntilHealed,
+}
 
 pub struct Plan {
     pub kind: Kind,
@@ -200,13 +261,15 @@ pub struct Plan {
     pub must_reach: u32,
     /// A new instance gets the address of a terminated one.
     pub reuses_addresses: bool,
+    pub slowness: Slowness,
 }
 
 impl Plan {
     pub fn new(seed: u64, random: &mut Random) -> Self {
         let reuses_addresses = seed % 3 == 1;
         let kind = match random.below(120) {
-            _ if has_groups(seed) && random.chance(800) => Kind::Everything,
+            _ if has_groups(seed) && random.chance(200) => Kind::Operations,
+            _ if has_groups(seed) && random.chance(750) => Kind::Everything,
             0..52 => Kind::Mixed,
             52..64 => Kind::ShortFailures,
             64..74 => Kind::Mass,
@@ -217,7 +280,17 @@ impl Plan {
             110..118 => Kind::Replacement,
             _ => Kind::Restore,
         };
-        let plan = Self { reuses_addresses, ..Self::of_kind(kind, random) };
+        let slow_permille = if kind == Kind::Operations { 900 } else { 400 };
+        let may_be_slow = has_groups(seed) && !kind.disturbs_starts();
+        let slowness = if !may_be_slow || !random.chance(slow_permille) {
+            Slowness::Never
+        } else if random.chance(200) {
+            Slowness::UntilHealed
+        } else {
+            Slowness::DuringFaults
+        };
+
+        let plan = Self { reuses_addresses, slowness, ..Self::of_kind(kind, random) };
         if has_groups(seed) { plan.with_random_load(random) } else { plan }
     }
 
@@ -255,6 +328,7 @@ impl Plan {
             load: Vec::new(),
             must_reach: 0,
             reuses_addresses: false,
+            slowness: Slowness::Never,
         }
     }
 }
@@ -279,11 +353,18 @@ fn faults(kind: Kind, lease_ms: u64, random: &mut Random) -> Vec<(Time, Fault, T
                     | Fault::DriverBlind
                     | Fault::ZoneLost
                     | Fault::Drain
+                    | Fault::Move
                     | Fault::StuckVolumes => 70 * SECOND,
                     _ => 15 * SECOND,
                 };
                 let duration = random.range(longest / 10, longest);
                 (fault, duration, random.range(100 * MS, 4 * longest_pause))
+            }
+            Kind::Operations => {
+                let is_operation = faults.len() % 2 == 0;
+                let fault = *random.pick(if is_operation { OPERATIONS } else { CORE_FAULTS });
+                let longest = if is_operation { 90 * SECOND } else { 10 * SECOND };
+                (fault, random.range(longest / 10, longest), random.range(100 * MS, 40 * SECOND))
             }
             Kind::Mixed => {
                 let longest = lease / 4 * *random.pick(&[1, 4, 8, 16]);

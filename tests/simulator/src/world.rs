@@ -17,7 +17,7 @@ use crate::{
     process::{Ensembles, Process},
     region::{Ec2Faults, Volume},
     scaling::{Scaling, auto_scaling},
-    scenario::{Fault, Kind, Plan},
+    scenario::{Fault, Kind, Plan, Slowness},
 };
 
 type Event = Box<dyn FnOnce(&mut World)>;
@@ -129,6 +129,8 @@ impl World {
     }
 
     fn run(mut self) -> Outcome {
+        let Plan { kind, slowness, lease_ms, .. } = self.plan;
+        self.trace(|| format!("{kind:?}, slow: {slowness:?}, lease: {lease_ms} ms"));
         for id in 1..=3 {
             let start = self.random.below(2 * SECOND);
             self.queue.push(start, move |world| world.start_coordinator(id));
@@ -146,8 +148,7 @@ impl World {
         }
         let end = self.schedule_faults();
         self.run_until(|world| world.now > end);
-        // A resize replaces one node at a time, and a spot instance stays for two minutes.
-        let limit = if has_groups { 900 * SECOND } else { 180 * SECOND };
+        let limit = self.healing_limit();
         self.end_load(limit);
         self.run_until_healthy(limit, "the cluster does not recover");
         let acknowledged = self.history.lock().acknowledged;
@@ -155,6 +156,21 @@ impl World {
             self.violation("an acknowledged write is lost", format!("entry {acknowledged}"));
         }
         self.outcome
+    }
+
+    /// This only ends a run that is stuck, so a generous limit costs a sound run nothing.
+    fn healing_limit(&self) -> Time {
+        let limit_s = if self.scaling.groups.is_empty() {
+            180
+        } else if self.plan.slowness == Slowness::Never {
+            // A quota lasts up to 400 s, and each of three defects may take several repairs of two
+            // minutes. A resize then replaces one node at a time.
+            1800
+        } else {
+            // Besides, each node that is replaced may take two minutes to boot and two to end.
+            4000
+        };
+        limit_s * SECOND
     }
 
     fn end_load(&mut self, limit: Time) {

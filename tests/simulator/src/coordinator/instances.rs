@@ -99,7 +99,8 @@ impl World {
     /// The successor takes `boot` to start, which may be before EC2 shows the termination.
     pub fn terminate_coordinator(&mut self, id: Machine, boot: Time) {
         let end = self.now + self.random.range(10 * MS, 2 * SECOND);
-        let shown = end + self.random.range(10 * MS, 6 * SECOND);
+        let shown = end + self.random.range(10 * MS, 6 * SECOND) + self.draw_aws_delay();
+        let boot = boot + self.draw_aws_delay();
         let Some(coordinator) = self.coordinators.get_mut(&id).filter(|c| !c.is_gone) else {
             return;
         };

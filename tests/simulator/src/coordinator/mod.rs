@@ -46,7 +46,7 @@ use vp_proto::v1::agent_message::Body;
 
 use crate::{
     agent::UNMANAGED,
-    check::{History, Recorder},
+    check::{History, Moment, Recorder},
     clock::{MS, SECOND, Time},
     disk::{Disk, SimStore},
     network::{End, Machine, Packet, StreamId},
@@ -358,7 +358,8 @@ impl World {
         process.clocks[0].store(clock.boot_ns(self.now) / 1_000_000, Ordering::Relaxed);
         let wall_ms = clock.wall_ns(self.now) / 1_000_000;
         process.clocks[1].store(wall_ms, Ordering::Relaxed);
-        self.scaling.signal_ages.insert(wall_ms, self.now - self.scaling.signal_received);
+        let signal_age = self.now - self.scaling.signal_received;
+        self.checks.moments.insert(wall_ms, Moment { time: self.now, signal_age });
         process.leader.sessions.record_tick(self.plan.lease_ms);
         let mut outcome = Ok(true);
         // The limit is for tasks that wake each other again and again.

@@ -71,6 +71,7 @@ impl World {
     pub fn coordinator_receives(&mut self, id: Machine, stream: StreamId, packet: Packet) {
         if let Packet::FromAgent(message) = &packet {
             self.note_signal(message);
+            self.note_reports(message);
         }
         let Some(coordinator) = self.coordinators.get_mut(&id) else { return };
         let Some(process) = &mut coordinator.process else {

@@ -98,9 +98,14 @@ impl World {
         let zone = group.zone.unwrap_or_else(|| self.random.range(1, 4) as Machine);
         let (lost_zone, lost_until) = self.ec2.lost_zone;
         let is_zone_lost = zone == lost_zone && self.now < lost_until;
-        let fails = is_zone_lost || self.now < self.scaling.no_capacity_until;
-        group.error = fails.then(|| "We currently do not have sufficient capacity".to_owned());
-        if fails {
+        group.error = if self.now < self.scaling.quota_until {
+            Some("You have requested more vCPU capacity than your current vCPU limit".to_owned())
+        } else if is_zone_lost || self.now < self.scaling.no_capacity_until {
+            Some("We currently do not have sufficient capacity".to_owned())
+        } else {
+            None
+        };
+        if group.error.is_some() {
             return;
         }
         let (group, template) = (group.group, group.template.clone());

@@ -39,14 +39,13 @@ pub struct Scaling {
     /// Until then the driver cannot read S3, so it does not know its work.
     pub blind_until: Time,
     pub no_capacity_until: Time,
+    pub quota_until: Time,
     /// The agents of instances that are launched until then never start.
     pub broken_until: Time,
     /// Workers that are launched until then are in a crash loop.
     pub bad_image_until: Time,
     /// When a coordinator last received the driver's work.
     pub signal_received: Time,
-    /// The age of that report whenever a coordinator ran, by its wall clock in milliseconds.
-    pub signal_ages: BTreeMap<u64, Time>,
     /// Faults and load have ended.
     pub is_over: bool,
 }
@@ -107,6 +106,16 @@ impl World {
         }
     }
 
+    /// An upgrade resizes the groups to a new image, and keeps their instance types.
+    pub fn start_upgrade(&mut self) {
+        let image = format!("ami-{}", self.now);
+        for group in Group::OF_NODES {
+            if let Some(current) = self.template(group) {
+                self.start_resize(group, Launch { image: image.clone(), ..current });
+            }
+        }
+    }
+
     /// The operator changes the launch templates soon after a resize is recorded. After the faults
     /// they continue or undo one that has halted, and undo their drains.
     pub fn operate(&mut self) {
@@ -114,7 +123,6 @@ impl World {
         if self.scaling.is_over {
             self.undo_drains();
             self.terminate_abandoned_nodes();
-            self.terminate_blocking_member();
         }
         for (group, found) in &self.state().groups {
             let Some(resize) = &found.resize else { continue };

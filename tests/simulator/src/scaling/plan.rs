@@ -5,7 +5,7 @@ use vp_testkit::random::Random;
 
 use crate::{
     clock::SECOND,
-    scenario::{Fault, Kind, Plan, role},
+    scenario::{Fault, Kind, Plan, Slowness, role},
 };
 
 /// The instance types and their vCPUs. All groups begin with the first one.
@@ -37,8 +37,9 @@ impl Plan {
         plan.load.push((0, workers * TYPES[0].1));
         plan.must_reach = workers;
         // A larger type needs fewer workers, and after a bad image they wait for the operator.
-        plan.faults
-            .retain(|(_, fault, _)| !matches!(fault, Fault::ResizeWorkers | Fault::BadImage));
+        // An upgrade would replace them all, one at a time.
+        let excluded = [Fault::ResizeWorkers, Fault::BadImage, Fault::Upgrade];
+        plan.faults.retain(|(_, fault, _)| !excluded.contains(fault));
         // With shorter ones, the run would mostly simulate heartbeats.
         plan.lease_ms = 10_000;
         plan
@@ -52,7 +53,8 @@ impl Plan {
             zones: Vec::new(),
             target_s: 60,
             idle_s: random.range(5, 25) as u32,
-            timeout_s: 30,
+            // A slow boot must not count as a failure to join.
+            timeout_s: if self.slowness == Slowness::Never { 30 } else { 150 },
         };
         let size = random.range(3, 6) as u32;
         let zones = (1..=3).map(|zone| Zone(format!("z{zone}"))).collect();

@@ -1,15 +1,21 @@
 //! The rules of scaling. They compare the leader's decisions with what is true in the simulation.
 
-use vp_cluster::{Command, Group, Leave, Lifecycle, NodeId, ResizeStatus, Slot};
+use vp_cluster::{Command, Group, GroupSpec, Leave, Lifecycle, NodeId, ResizeStatus, Slot};
 use vp_proto::v1::agent_message::Body;
 
 use crate::{
+    check::Moment,
     clock::{MS, SECOND, Time},
     world::World,
 };
 
 /// How long a decision may take until it is proposed, for example by a leader that is paused.
 const PROPOSAL: Time = 18 * SECOND;
+
+/// The most instances that a group may have pending or in service.
+fn max_instances(spec: &GroupSpec) -> usize {
+    spec.max as usize + 1
+}
 
 impl World {
     /// Its pending instances and those in service.
@@ -21,9 +27,9 @@ impl World {
     /// An instance was launched.
     pub fn check_instances(&mut self, group: Group) {
         let instances = self.instances(group);
-        let max = self.plan.spec.groups[&group].max;
-        if instances > max as usize + 1 {
-            self.violation("more than max + 1 instances", format!("{instances} in {group}"));
+        let max = max_instances(&self.plan.spec.groups[&group]);
+        if instances > max {
+            self.violation("too many instances", format!("{instances} in {group}, not {max}"));
         }
     }
 
@@ -32,6 +38,10 @@ impl World {
         let state = self.state();
         let id = NodeId(instance.to_owned());
         let is_live = state.nodes.get(&id).is_some_and(|node| node.is_live());
+        for (slot, _) in state.held_by(&id).filter(|_| is_live) {
+            self.check_voluntary_stop(&state.slots, slot, self.ec2.call_began);
+        }
+
         // The tasks of a faulty node may never end, so its per-node slots have a deadline to stop.
         let is_faulty = self.host(instance).is_some_and(|host| host.defect.is_some());
         let may_be_killed = |slot: &Slot| is_faulty && slot.node.is_some() && slot.releasing;
@@ -51,11 +61,11 @@ impl World {
     }
 
     /// A command was applied. Before it, the size of `workers` was `size_before`.
-    pub fn check_scaling(&mut self, command: &Command, proposed_ms: u64, size_before: u32) {
+    pub fn check_scaling(&mut self, command: &Command, proposed: Moment, size_before: u32) {
         match command {
             Command::SetGroupSize { size, .. } if *size < size_before => {
                 // Without a quorum, a valid decision may be committed at any later time.
-                let age = self.scaling.signal_ages[&proposed_ms];
+                let age = proposed.signal_age;
                 if age > self.plan.lease_ms * MS + PROPOSAL {
                     let how = format!("to {size}, {} s after the last report", age / SECOND);
                     self.violation("the size falls while the signal is unknown", how);
