@@ -9,6 +9,7 @@ import re
 import backends
 import boots
 import notices
+import terminations
 from corrections import groups, lifecycle, zones
 from strict import Strict
 
@@ -60,6 +61,8 @@ def confirm_terminated(instance_id: str) -> tuple[str, dict]:
     found = [i for i in backends.ec2().all_instances() if i.id == instance_id]
     if not found:
         return "404 Not Found", {"error": f"no instance {instance_id}"}
+    if terminations.postpone_if_early(instance_id):
+        return "202 Accepted", {"id": instance_id, "state": found[0].state}
     if not lifecycle.confirm(found[0]):
         return "409 Conflict", {
             "error": f"{instance_id} is {found[0].state}: nobody requested its termination"
@@ -87,7 +90,11 @@ def answer(environ, start_response, strict: Strict | None):
         status, body = "400 Bad Request", {"error": "the query must be seconds=N"}
     elif method == "GET" and path == "/_instance_manager/instances":
         listed = strict.for_instance_manager(list_instances) if strict else list_instances()
-        status, body = "200 OK", {"instances": boots.hide_booting(listed)}
+        shown = terminations.hide_postponed(boots.hide_booting(listed))
+        status, body = "200 OK", {"instances": shown}
+    elif method == "POST" and path == "/_instance_manager/terminations":
+        terminations.set_delay(int(seconds[1]))
+        status, body = "200 OK", {}
     elif method == "POST" and path == "/_instance_manager/boots":
         boots.set_delay(int(seconds[1]))
         status, body = "200 OK", {}

@@ -2,6 +2,7 @@
 
 import base64
 import json
+import time
 import urllib.request
 
 from test_corrections import refusal
@@ -171,3 +172,32 @@ def test_a_boot_delay_hides_only_new_instances_and_not_their_termination(region)
 
     group.ec2.terminate_instances(InstanceIds=[booting])
     assert region.instances()[booting]["state"] == "shutting-down"
+
+
+def test_a_termination_delay_holds_back_only_the_state_terminated(region):
+    def delay_terminations(seconds: int):
+        url = f"{region.url}/_instance_manager/terminations?seconds={seconds}"
+        urllib.request.urlopen(url, data=b"").close()
+
+    group = region.group(2)
+    slow, fast = group.members()
+
+    delay_terminations(5)
+    group.ec2.terminate_instances(InstanceIds=[slow])
+    listed = region.instances()
+    delay_terminations(0)
+    assert listed[slow]["state"] == "shutting-down", "the instance manager must kill it at once"
+    assert region.confirm(slow) == 202
+    assert group.state(slow) == "shutting-down"
+    assert slow not in region.instances()
+
+    group.ec2.terminate_instances(InstanceIds=[fast])
+    assert fast in region.instances()
+    assert region.confirm(fast) == 200
+
+    deadline = time.monotonic() + 30
+    while slow not in region.instances():
+        assert time.monotonic() < deadline, f"{slow} is never listed again"
+        time.sleep(0.1)
+    assert region.confirm(slow) == 200
+    assert group.state(slow) == "terminated"
