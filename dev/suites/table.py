@@ -73,9 +73,13 @@ AWS_BACKUPS = "dev/localcloud/aws/tests/test_backups.py"
 MOTO = "build/components/moto"
 BUILD_RELEASE = "dev/setup/prerequisites test-release; tests/container/build"
 DEMO = "DEMO_REGION=test-all DEMO_KEEP=0 dev/demo/run"
-FIVE_FAULTS = "ffmpeg_crashes,vp_worker_hangs,driver_crash_loop,broker_stays_down,core_terminated"
-# With two workers, a healthy one must take over the tasks of the faulty one.
-NEMESIS = f"tests/nemesis/run --seed 1 --faults 5 --only {FIVE_FAULTS} --workers 2"
+SIX_FAULTS = (
+    "ffmpeg_crashes,vp_worker_hangs,driver_crash_loop,broker_stays_down,core_terminated,"
+    "drain_beside_dead_node"
+)
+# With two workers, a healthy one must take over the tasks of the faulty one. The fourth core node
+# gives the drain a target. This seed deals the drain first, and delays nothing else.
+NEMESIS = f"tests/nemesis/run --seed 69 --faults 6 --only {SIX_FAULTS} --workers 2 --nodes 4"
 # The run must fail, and because of the bug.
 NEMESIS_BUG = """{ ! tests/nemesis/run --seed 1 --faults 1 --only ffmpeg_crashes --workers 1 \
     --patch tests/nemesis/no-retry.patch; } | grep '^VIOLATION: .* is failed'"""
@@ -129,7 +133,7 @@ LONG = alone(
     Suite("sim", "tests/simulator/run --seeds 20000 --seconds 1200"),
     Suite("mutants", "tests/mutants/run"),
     Suite("chaos", "tests/chaos/run"),
-    Suite("nemesis-long", "tests/nemesis/run"),
+    Suite("nemesis-long", "tests/nemesis/run --nodes 4"),
     Suite("nemesis-machines", "tests/nemesis/run --instances machines --faults 50", needs=MACHINES),
     Suite("nemesis-bug", NEMESIS_BUG),
 )

@@ -11,6 +11,8 @@ FRAME_RATE = 10
 MAX_SEGMENT_FRAMES = 3 * FRAME_RATE
 # Frames are numbered from 1, because the black frames of an empty segment read as 0.
 BLACK = 0
+# A leader knows of a dead process after a lease, which is 4 s here. The rest is for a busy host.
+NOTICE_WITHIN_S = 10
 
 # The SHA-256 of each output, by its name.
 Hashes = dict[str, str]
@@ -171,3 +173,54 @@ def check_leaks(inventory: Inventory) -> Iterator[str]:
     for what, names in leaks.items():
         if names:
             yield f"{len(names)} {what}, such as {sorted(names)[:5]}."
+
+
+@dataclass(frozen=True)
+class Census:
+    """The slots at one moment."""
+
+    unix_s: float
+    # The number of members of each role that has a quorum.
+    sizes: dict[str, int]
+    # These truly have a process.
+    running: set[str]
+    # The leader calls these healthy.
+    healthy: set[str]
+
+
+@dataclass(frozen=True)
+class Stop:
+    """The leader has asked a live node to stop a slot."""
+
+    unix_s: float
+    slot: str
+
+
+def _role_of(slot: str) -> str:
+    return slot.rpartition("-")[0]
+
+
+def check_stop(stop: Stop, censuses: list[Census]) -> Iterator[str]:
+    """A member that serves may stop only if a majority is left. Every doubt excuses the leader."""
+    since_s = stop.unix_s - NOTICE_WITHIN_S
+    earlier = [census for census in censuses if census.unix_s <= since_s]
+    recent = [census for census in censuses if since_s < census.unix_s <= stop.unix_s]
+    later = [census for census in censuses if census.unix_s > stop.unix_s]
+    if not earlier or not recent:
+        return
+
+    role = _role_of(stop.slot)
+    before = [earlier[-1], *recent]
+    size = recent[-1].sizes.get(role, 0)
+    has_served = all(stop.slot in census.running & census.healthy for census in before)
+
+    running = {slot for census in before + later[:1] for slot in census.running}
+    peers = {slot for slot in running if _role_of(slot) == role and slot != stop.slot}
+    if has_served and size > 1 and len(peers) <= size // 2:
+        yield f"vp has stopped {stop.slot}, although only {len(peers)} of {size} members were left."
+
+
+def check_victims(required: list[str], missed: set[str], struck: set[str]) -> Iterator[str]:
+    """A run that was asked for a kind of fault proves nothing about it if that always missed."""
+    for kind in sorted(set(required) & (missed - struck)):
+        yield f"{kind} has found no victim. Run it alone, or with more --faults."

@@ -257,7 +257,7 @@ def hang_once(matches: Matcher, target: Target, dice: Random) -> Iterator[Condit
 
 def keep_killing(slot: Slot) -> AbstractContextManager[list[Process]]:
     def is_its_jvm(process: Process) -> bool:
-        return process.name == "java" and process.is_of_slot(slot.name)
+        return process.name == "java" and process.slot == slot.name
 
     return signal_each(slot.holder.init, is_its_jvm, SIGKILL)
 

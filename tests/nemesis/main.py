@@ -15,32 +15,33 @@ from pathlib import Path
 
 import figures
 from common import HERE, note, row, table
-from faults import BRIEF_FAULTS, FAULTS, LONG_FAULTS, PARTITIONS
-from nemesis import Nemesis
+from faults import BRIEF_FAULTS, LONG_FAULTS, PARTITIONS
+from nemesis import KINDS, Nemesis
+from operations import OPERATIONS
 from pauses import summarize
 from region import Region, start
 from schedule import OVERLAP_SHARE, plan_steps
 from target import Target
 
-# A deck has each long fault once, and each of the others this often.
+# A deck has each long fault and each operation once, and each of the others this often.
 BRIEF_COPIES = 3
 
 
 def parse_kinds(text: str) -> list[str]:
     kinds = text.split(",")
-    if unknown := set(kinds) - set(FAULTS):
+    if unknown := set(kinds) - set(KINDS):
         raise argparse.ArgumentTypeError(f"unknown: {', '.join(unknown)}; --help lists the kinds")
     return kinds
 
 
 def parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(
-        "tests/nemesis/run", description=__doc__, epilog=f"The kinds are {', '.join(FAULTS)}."
+        "tests/nemesis/run", description=__doc__, epilog=f"The kinds are {', '.join(KINDS)}."
     )
     add = parser.add_argument
     add("--seed", type=int, default=random.randrange(1_000_000), help="default: a random one")
     add("--faults", type=int, default=120, help="inject so many (default: %(default)s)")
-    add("--only", type=parse_kinds, metavar="KIND,...", help="inject only these kinds")
+    add("--only", type=parse_kinds, metavar="KIND,...", help="only these; each needs a victim")
     add(
         "--overlap",
         type=float,
@@ -49,6 +50,7 @@ def parse() -> argparse.Namespace:
         help="of the faults that hit a cluster which has not healed yet (default: %(default)s)",
     )
     add("--instances", choices=["processes", "machines"], default="processes")
+    add("--nodes", type=int, default=3, help="of core; with 4, a drain can move a quorum's member")
     add("--workers", default="1..2", metavar="MIN[..MAX]", help="default: %(default)s")
     add("--state", type=Path, help="damage the running region with this state directory instead")
     add("--patch", type=Path, help="plant a bug in the region's copy of the driver or the roles")
@@ -72,6 +74,7 @@ def open_region(
 
     return start(
         f"--instances={options.instances}",
+        f"--nodes={options.nodes}",
         f"--workers={options.workers}",
         name=f"nemesis-{options.seed}",
         logs=output / "logs",
@@ -83,13 +86,13 @@ def build_deck(only: list[str] | None, has_machines: bool) -> list[str]:
     if only and not has_machines and PARTITIONS.keys() & only:
         sys.exit("nemesis: partitions need --instances machines")
     brief = BRIEF_FAULTS | PARTITIONS if has_machines else BRIEF_FAULTS
-    return only or list(LONG_FAULTS) + list(brief) * BRIEF_COPIES
+    return only or list(LONG_FAULTS | OPERATIONS) + list(brief) * BRIEF_COPIES
 
 
 def report(nemesis: Nemesis, violations: list[str], path: Path) -> None:
     files = nemesis.files
     summaries = summarize(nemesis.episodes, [upload.span for upload in files.uploads])
-    table("fault", "times", "longest pause", "slowest upload", "pause with overlap or slow boots")
+    table("fault", "times", "longest pause", "slowest upload", "pause with overlap or delays")
     for kind, summary in summaries.items():
         times_s = (summary.pause_s, summary.upload_s, summary.combined_pause_s)
         cells = ("" if time_s is None else f"{time_s:.0f} s" for time_s in times_s)
@@ -127,7 +130,7 @@ def main() -> int:
         else:
             deck = build_deck(options.only, target.has_machines)
             steps = plan_steps(options.seed, deck, options.overlap)
-            nemesis = Nemesis(target, steps, options.faults)
+            nemesis = Nemesis(target, steps, options.faults, required=options.only or [])
             violations = nemesis.run()
             report(nemesis, violations, output / "report.json")
 

@@ -5,18 +5,21 @@ import time
 from collections.abc import Iterator
 from random import Random
 
-from checker import check_leaks
+from checker import check_leaks, check_victims
 from common import note
 from faults import FAULTS, Missed, after
 from files import Files
 from followers import add_recipe
 from inventory import take_inventory
+from operations import OPERATIONS
 from pauses import Episode, Span
 from processes import repeat
-from schedule import Step
+from quorums import CENSUS_EVERY_S, Quorums
+from schedule import SLOW_S, Step
 from streams import Stream
 from target import Condition, Target, wait_until
 
+KINDS = FAULTS | OPERATIONS
 UPLOAD_EVERY_S = 6
 BATCH_EVERY_S = 90
 # Then a new broadcast begins, so that recordings are assembled during faults too, and so that a
@@ -24,6 +27,9 @@ BATCH_EVERY_S = 90
 BROADCAST_S = 180
 # This only ends a run that is stuck. It is no limit on speed.
 HEALING_LIMIT_S = 420
+# A resize replaces up to this many nodes in turn, each of which may boot and end slowly.
+REPLACEMENTS_IN_A_ROW = 5
+LEAK_LIMIT_S = 120 + SLOW_S
 MAX_MISSES_IN_A_ROW = 10
 
 
@@ -32,10 +38,15 @@ class Stuck(Exception):
 
 
 class Nemesis:
-    def __init__(self, target: Target, steps: Iterator[Step], count: int) -> None:
+    def __init__(
+        self, target: Target, steps: Iterator[Step], count: int, required: list[str]
+    ) -> None:
+        """The `required` kinds must not always miss."""
         self.target = target
         self.steps = steps
         self.count = count
+        self.required = required
+        self.quorums = Quorums(target)
         self.files = Files(target)
         self.has_live = bool(target.list_slots("live"))
         if self.has_live:
@@ -43,6 +54,10 @@ class Nemesis:
         self.streams: list[Stream] = []
         self.episodes: list[Episode] = []
         self.injected = 0
+        self.struck_kinds: set[str] = set()
+        self.missed_kinds: set[str] = set()
+        # The longest delays of a boot and a termination together, in the current episode.
+        self.delay_s = 0
         self.misses_in_a_row = 0
 
     def run(self) -> list[str]:
@@ -52,11 +67,13 @@ class Nemesis:
             self._inject_under_load()
             self._wait("all jobs end", self.files.is_idle)
             self._wait("the cluster is healthy", self.target.is_healthy)
-            if not wait_until(lambda: not self._find_leaks(), 120):
+            if not wait_until(lambda: not self._find_leaks(), LEAK_LIMIT_S):
                 violations += self._find_leaks()
         except Stuck as error:
             violations.append(str(error))
 
+        violations += check_victims(self.required, self.missed_kinds, self.struck_kinds)
+        violations += self.quorums.check()
         violations += self.files.check()
         for stream in self.streams:
             violations += stream.check()
@@ -66,10 +83,11 @@ class Nemesis:
         return list(check_leaks(take_inventory(self.target)))
 
     def _wait(self, what: str, condition: Condition) -> None:
-        if not wait_until(condition, HEALING_LIMIT_S):
+        limit_s = HEALING_LIMIT_S + REPLACEMENTS_IN_A_ROW * self.delay_s
+        if not wait_until(condition, limit_s):
             for command in (["status"], ["plan"], ["jobs", "list"]):
                 note(self.target.region.run(*command))
-            raise Stuck(f"The test waited {HEALING_LIMIT_S} s in vain until {what}.")
+            raise Stuck(f"The test waited {limit_s} s in vain until {what}.")
 
     def _inject_under_load(self) -> None:
         self.files.start_batch_unless_busy()
@@ -78,6 +96,8 @@ class Nemesis:
 
         with contextlib.ExitStack() as load:
             load.callback(self.target.inject, "boots", 0)
+            load.callback(self.target.inject, "terminations", 0)
+            load.enter_context(repeat(self.quorums.take_census, CENSUS_EVERY_S))
             load.enter_context(repeat(self.files.upload_unless_busy, UPLOAD_EVERY_S))
             load.enter_context(repeat(self.files.start_batch_unless_busy, BATCH_EVERY_S))
             while self.injected < self.count:
@@ -105,9 +125,9 @@ class Nemesis:
     def _run_episode(self) -> None:
         began = time.time()
         kinds = []
-        has_slow_boots = False
+        self.delay_s = 0
         for step in self.steps:
-            has_slow_boots |= step.boot_delay_s > 0
+            self.delay_s = max(self.delay_s, step.boot_delay_s + step.termination_delay_s)
             if not self._inject(step):
                 break
             kinds.append(step.kind)
@@ -115,25 +135,30 @@ class Nemesis:
                 break
 
         self._wait_until_healed()
-        self.episodes.append(Episode(kinds, has_slow_boots, Span(began, time.time())))
+        self.quorums.collect_stops()
+        self.episodes.append(Episode(kinds, self.delay_s > 0, Span(began, time.time())))
         note(f"  healed after {time.time() - began:.0f} s")
 
     def _inject(self, step: Step) -> bool:
         """Returns whether the fault has found a victim."""
         boots = ", with slow boots" if step.boot_delay_s else ""
-        note(f"fault {self.injected + 1} at {time.strftime('%T')}: {step.kind}{boots}")
+        ends = ", with slow terminations" if step.termination_delay_s else ""
+        note(f"fault {self.injected + 1} at {time.strftime('%T')}: {step.kind}{boots}{ends}")
         self.target.inject("boots", step.boot_delay_s)
+        self.target.inject("terminations", step.termination_delay_s)
         try:
-            with FAULTS[step.kind](self.target, Random(step.seed)) as is_over:
+            with KINDS[step.kind](self.target, Random(step.seed)) as is_over:
                 self._wait(f"vp has dealt with {step.kind}", is_over)
         except Missed:
             note("  missed")
+            self.missed_kinds.add(step.kind)
             self.misses_in_a_row += 1
             if self.misses_in_a_row == MAX_MISSES_IN_A_ROW:
                 raise Stuck("The faults find no victims.") from None
             return False
 
         self.injected += 1
+        self.struck_kinds.add(step.kind)
         self.misses_in_a_row = 0
         return True
 

@@ -18,7 +18,8 @@ class Episode:
     """The faults between one healthy state and the next."""
 
     kinds: list[str]
-    has_slow_boots: bool
+    # A boot or a termination was delayed.
+    is_slow: bool
     span: Span
 
 
@@ -27,7 +28,7 @@ class Summary:
     """The worst figures of one kind of fault. `None` means that the case has not occurred."""
 
     faults: int = 0
-    # These two count only the episodes with a single fault and fast boots.
+    # These two count only the episodes with a single fault and no delays.
     pause_s: float | None = None
     upload_s: float | None = None
     combined_pause_s: float | None = None
@@ -55,7 +56,7 @@ def summarize(episodes: list[Episode], uploads: list[Span]) -> dict[str, Summary
         for kind in episode.kinds:
             summary = summaries[kind]
             summary.faults += 1
-            if len(episode.kinds) > 1 or episode.has_slow_boots:
+            if len(episode.kinds) > 1 or episode.is_slow:
                 summary.combined_pause_s = max(summary.combined_pause_s or 0, pause_s)
             else:
                 summary.pause_s = max(summary.pause_s or 0, pause_s)

@@ -55,9 +55,13 @@ class Process:
     def is_alive(self) -> bool:
         return _read_stat(self.pid, STATE) not in ("", "Z") and self == self.from_pid(self.pid)
 
-    def is_of_slot(self, slot: str) -> bool:
+    @property
+    def slot(self) -> str | None:
         """The slot's watchdog and its reaper, whose name is `exe`, count as the agent's."""
-        return f"VP_SLOT={slot}" in _read(self.pid, "environ").split("\0") and self.name != "exe"
+        for variable in _read(self.pid, "environ").split("\0"):
+            if variable.startswith("VP_SLOT=") and self.name != "exe":
+                return variable.removeprefix("VP_SLOT=")
+        return None
 
     def walk_up(self) -> Iterator["Process"]:
         """Yields this process, and then its ancestors."""
@@ -67,13 +71,16 @@ class Process:
             pid = int(_read_stat(pid, PARENT) or 0)
 
     def list_tree(self) -> list["Process"]:
-        processes = map(self.from_pid, sorted(_list_pids()))
-        return [process for process in processes if self in process.walk_up()]
+        return [process for process in list_processes() if self in process.walk_up()]
 
     def send(self, signal: Signals) -> None:
         if self.is_alive():
             with contextlib.suppress(ProcessLookupError):
                 os.kill(self.pid, signal)
+
+
+def list_processes() -> list[Process]:
+    return [Process.from_pid(pid) for pid in sorted(_list_pids())]
 
 
 Matcher = Callable[[Process], bool]

@@ -5,8 +5,9 @@ from dataclasses import dataclass
 from random import Random
 
 OVERLAP_SHARE = 0.3
-SLOW_BOOT_SHARE = 0.1
-SLOW_BOOT_S = 60
+# So many steps have slow boots, and as many have slow terminations.
+SLOW_SHARE = 0.1
+SLOW_S = 120
 
 
 @dataclass(frozen=True)
@@ -16,6 +17,8 @@ class Step:
     seed: int
     # The instances that are launched during this step take so much longer to boot.
     boot_delay_s: int
+    # EC2 takes so much longer to confirm the terminations that begin during this step.
+    termination_delay_s: int
     # If so, the next fault does not wait until the cluster has healed.
     overlaps: bool
 
@@ -25,6 +28,7 @@ def plan_steps(seed: int, deck: list[str], overlap_share: float = OVERLAP_SHARE)
     dice = Random(seed)
     while True:
         for kind in dice.sample(deck, len(deck)):
-            boot_delay_s = SLOW_BOOT_S if dice.random() < SLOW_BOOT_SHARE else 0
+            boot_delay_s = SLOW_S if dice.random() < SLOW_SHARE else 0
+            termination_delay_s = SLOW_S if dice.random() < SLOW_SHARE else 0
             overlaps = dice.random() < overlap_share
-            yield Step(kind, dice.getrandbits(32), boot_delay_s, overlaps)
+            yield Step(kind, dice.getrandbits(32), boot_delay_s, termination_delay_s, overlaps)

@@ -47,7 +47,7 @@ class Slot:
 
     def list_processes(self) -> list[Process]:
         processes = self.holder.init.list_tree()
-        return [process for process in processes if process.is_of_slot(self.name)]
+        return [process for process in processes if process.slot == self.name]
 
 
 class Target:

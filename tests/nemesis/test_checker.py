@@ -8,15 +8,19 @@ import pytest
 
 from checker import (
     BLACK,
+    Census,
     File,
     Inventory,
     Recording,
     Rows,
+    Stop,
     check_batch,
     check_file,
     check_leaks,
     check_rows,
+    check_stop,
     check_stream,
+    check_victims,
 )
 
 
@@ -173,3 +177,46 @@ CLEAN = Inventory({"i-1"}, {"i-1"}, {"vol-1"}, {"vol-1"}, set(), set())
 )
 def test_nothing_leaks(inventory: Inventory, expected: str | None) -> None:
     assert_verdict(check_leaks(inventory), expected)
+
+
+ALL = "123"
+
+
+@pytest.mark.parametrize(
+    ("running", "healthy", "size", "expected"),
+    [
+        # The members that run at each census, five seconds apart. The first stops after the fourth.
+        ([ALL, ALL, ALL, ALL, "23"], ALL, 3, None),
+        ([ALL, "12", "12", "12", "2"], ALL, 3, "only 1 of 3"),
+        # The leader could not know yet that the third had died.
+        ([ALL, ALL, ALL, "12", "2"], ALL, 3, None),
+        # The third may have returned just before the stop.
+        (["12", "12", "12", "12", "23"], ALL, 3, None),
+        # A member that does not serve takes nothing away.
+        (["12", "12", "12", "12", "2"], "2", 3, None),
+        (["12", "12", "2", "12", "2"], ALL, 3, None),
+        (["1", "1", "1", "1", ""], ALL, 1, None),
+        (["123", "123", "123", "123", "23"], ALL, 5, "only 2 of 5"),
+    ],
+)
+def test_a_stop_leaves_a_majority(
+    running: list[str], healthy: str, size: int, expected: str | None
+) -> None:
+    def name_slots(members: str) -> set[str]:
+        return {f"zookeeper-{member}" for member in members} | {"kafka-2", "kafka-3"}
+
+    censuses = [
+        Census(5 * index, {"zookeeper": size}, name_slots(members), name_slots(healthy))
+        for index, members in enumerate(running)
+    ]
+    assert_verdict(check_stop(Stop(16, "zookeeper-1"), censuses), expected)
+
+
+@pytest.mark.parametrize(
+    ("required", "struck", "expected"),
+    [(["a", "b"], {"a"}, "b has found no victim"), (["a", "b"], {"b"}, None), ([], {"a"}, None)],
+)
+def test_each_required_kind_finds_a_victim(
+    required: list[str], struck: set[str], expected: str | None
+) -> None:
+    assert_verdict(check_victims(required, {"b"}, struck), expected)

@@ -17,7 +17,8 @@ def test_every_kind_comes_before_any_is_repeated() -> None:
     assert sorted(step.kind for step in deal(1, len(DECK))) == DECK
 
 
-def test_only_some_steps_overlap_or_boot_slowly() -> None:
+def test_only_some_steps_overlap_or_are_slow() -> None:
     steps = deal(1, 100)
     assert {step.overlaps for step in steps} == {False, True}
-    assert {step.boot_delay_s for step in steps} == {0, 60}
+    assert {step.boot_delay_s for step in steps} == {0, 120}
+    assert {step.termination_delay_s for step in steps} == {0, 120}
