@@ -8,6 +8,7 @@ const AUDITED: &[&str] = &[
     "DrainRequest",
     "FinalizeUpgradeRequest",
     "MoveRequest",
+    "PauseRepairsRequest",
     "ResetSlotRequest",
     "ResizeRequest",
     "ScaleGroupRequest",

@@ -19,8 +19,7 @@ use crate::catalogue::{Catalogue, parse_signal};
 use crate::clock::Instant;
 use crate::durable::{FileError, make_directory, replace_volatile, update_volatile};
 use crate::generations::{Generations, GenerationsError};
-use crate::liveness::{self, Hang, is_hung};
-use crate::logs::{last_lines, read_last_run};
+use crate::liveness::{Hang, is_hung};
 use crate::observations::{Facts, SlotState, claim, observation, steady_after};
 use crate::probes::{Probes, Watches};
 use crate::reconcile::{Action, Observed, Process, Step, Waiting};
@@ -267,10 +266,9 @@ impl<S: Supervisor> Executor<S> {
                 }
             }
             Action::KillHung => {
-                let log = last_lines(&read_last_run(&self.settings, slot), liveness::LOG_LINES);
-                let hang = Hang::after(memory.hang.as_ref(), now, log);
+                let hang = Hang::after(memory.hang.as_ref(), now);
                 tracing::warn!(%slot, hangs = hang.count, "role does not respond: killed");
-                memory.failure = "killed because it did not respond".into();
+                memory.note_end(&self.settings, &self.catalogue, slot, &End::Hung);
                 memory.hang = Some(hang);
                 self.supervisor.kill(slot, now);
             }
@@ -362,12 +360,14 @@ impl<S: Supervisor> Executor<S> {
             let generation = assignment.map_or(known.accepted, |assignment| assignment.generation);
             let claim = assignment.and_then(|assignment| claim(assignment, known));
             let status = self.supervisor.status(slot);
+            let liveness = memory.watches.as_ref().and_then(|watches| watches.liveness.as_ref());
             let facts = Facts {
                 slot,
                 generation,
                 released: matches!(claim, Some(SlotState::Released { .. })),
                 status,
                 health: memory.watches.as_ref().map(|watches| watches.readiness.health()),
+                is_loading: liveness.is_some_and(|watch| !watch.health().ever_good),
                 waiting: memory.waiting.as_ref(),
                 failure: &memory.failure,
                 restarts: memory.starts.saturating_sub(1),

@@ -56,7 +56,9 @@ pub fn report(
     let last_run = read_last_run(settings, slot);
     let log = match end {
         // The cause is outside of the process, so errors that it survived would mislead.
-        End::Killed(Signal::SIGKILL) | End::LeaseExpired => last_lines(&last_run, LOG_LINES),
+        End::Killed(Signal::SIGKILL) | End::LeaseExpired | End::Hung => {
+            last_lines(&last_run, LOG_LINES)
+        }
         _ => summarize(&last_run),
     };
     v1::Exit {
@@ -68,6 +70,7 @@ pub fn report(
             End::Exited(code) => Some(exit::End::Code(code.cast_unsigned())),
             End::Killed(signal) => Some(exit::End::Signal(signal.to_string())),
             End::LeaseExpired => Some(exit::End::LeaseExpired(true)),
+            End::Hung => Some(exit::End::Hung(true)),
             End::NotStarted(error) => Some(exit::End::NotStarted(error.clone())),
             End::Unknown => None,
         },

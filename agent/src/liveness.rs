@@ -6,13 +6,13 @@
 //! |---|---|---|
 //! | startup: has it ever answered? | `liveness.startup_deadline_ms` | killed after this deadline |
 //! | liveness: does it still answer? | `liveness.deadline_ms` | killed after this deadline |
-//! | readiness: does it serve? | `probe` | reported, never killed |
+//! | readiness: does it serve? | `probe` | reported; the leader decides what follows |
 //!
 //! The answers to the first two come from the liveness check.
 //!
 //! After it has killed a process, the agent starts it again under the same rules as any other. It
-//! reports each such restart; the leader decides whether the slot moves
-//! (`vp_cluster::failure_detector::hangs`).
+//! reports the hang as an exit, and the leader decides whether the slot moves
+//! (`vp_cluster::symptoms`).
 
 use std::time::Duration;
 
@@ -30,9 +30,6 @@ pub const BUSY_FACTOR: u32 = 10;
 const FIRST_PAUSE: Duration = Duration::from_secs(10);
 const LONGEST_PAUSE: Duration = Duration::from_secs(300);
 
-/// The number of lines of the role's log that are reported with a hang.
-pub const LOG_LINES: usize = 3;
-
 /// A process that was killed because it did not respond.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hang {
@@ -40,15 +37,13 @@ pub struct Hang {
     pub at: Instant,
     /// The number of hangs in a row, each within [`WINDOW`] after the previous one.
     pub count: u32,
-    /// The last lines that the process logged.
-    pub log: String,
 }
 
 impl Hang {
     /// Returns the hang that follows `before`.
-    pub fn after(before: Option<&Self>, at: Instant, log: String) -> Self {
+    pub fn after(before: Option<&Self>, at: Instant) -> Self {
         let recent = before.filter(|before| before.is_recent(at));
-        Self { at, count: recent.map_or(0, |before| before.count).saturating_add(1), log }
+        Self { at, count: recent.map_or(0, |before| before.count).saturating_add(1) }
     }
 
     /// Whether it still counts, and is reported.
@@ -129,17 +124,13 @@ mod tests {
         let mut now = Instant(1_000_000_000_000);
         let mut pauses = Vec::new();
         for _ in 0..8 {
-            let next = Hang::after(hang.as_ref(), now, String::new());
+            let next = Hang::after(hang.as_ref(), now);
             pauses.push(next.pause_ends().since(now).as_secs());
             now = now.after(Duration::from_secs(599));
             hang = Some(next);
         }
         assert_eq!(pauses, [0, 10, 20, 40, 80, 160, 300, 300]);
         let later = now.after(Duration::from_secs(1));
-        assert_eq!(
-            Hang::after(hang.as_ref(), later, String::new()).count,
-            1,
-            "after ten quiet minutes"
-        );
+        assert_eq!(Hang::after(hang.as_ref(), later).count, 1, "after ten quiet minutes");
     }
 }

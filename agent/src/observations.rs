@@ -32,6 +32,9 @@ pub struct Facts<'a> {
     pub status: Status,
     /// Its readiness, while it runs.
     pub health: Option<Health>,
+    /// It has not answered its liveness probe yet, like a broker that recovers its log. It is then
+    /// "starting" until the agent kills it.
+    pub is_loading: bool,
     pub waiting: Option<&'a Waiting>,
     pub failure: &'a str,
     /// The number of starts after the first.
@@ -108,10 +111,7 @@ pub fn observation(facts: &Facts<'_>, now: Instant) -> SlotObservation {
         restarts: facts.restarts,
         consecutive_exits: if runs_steadily(facts, now) { 0 } else { facts.ends },
         facts: health.facts.into_iter().collect(),
-        hang: facts
-            .hang
-            .filter(|hang| hang.is_recent(now))
-            .map(|hang| v1::Hang { at_ms: hang.at.0 / 1_000_000, log: hang.log.clone() }),
+        recent_hangs: facts.hang.filter(|hang| hang.is_recent(now)).map_or(0, |hang| hang.count),
         last_exit: facts.last_exit.cloned(),
         // The executor adds this, because measuring it is I/O.
         volume: None,
@@ -125,7 +125,7 @@ fn runs_steadily(facts: &Facts<'_>, now: Instant) -> bool {
 
 fn classify_running(facts: &Facts<'_>, now: Instant) -> Phase {
     let Some(health) = &facts.health else { return Phase::Starting };
-    let overdue = now.since(facts.status.started) > facts.start_timeout;
+    let overdue = now.since(facts.status.started) > facts.start_timeout && !facts.is_loading;
     match (health.ever_good, health.failures) {
         (true, failures) if failures < FAILURES_THAT_COUNT => Phase::Healthy,
         (true, _) => Phase::Unhealthy,
@@ -137,6 +137,9 @@ fn classify_running(facts: &Facts<'_>, now: Instant) -> Phase {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// A process of this age has not answered its liveness probe yet.
+    const LOADING_S: u64 = 500;
 
     /// Reports a slot that has crashed seven times in a row, and may take a minute to start.
     fn report(
@@ -153,6 +156,7 @@ mod tests {
             released: false,
             status: Status { process, pid: 1, started: Instant(now.0 - ran_s * 1_000_000_000) },
             health,
+            is_loading: ran_s == LOADING_S,
             waiting: waiting.as_ref(),
             failure: "",
             restarts: 7,
@@ -184,6 +188,7 @@ mod tests {
         assert_eq!(phase(RUNNING, None, None, 1), Phase::Starting);
         assert_eq!(phase(RUNNING, health(false, 9), None, 59), Phase::Starting);
         assert_eq!(phase(RUNNING, health(false, 9), None, 61), Phase::Unhealthy);
+        assert_eq!(phase(RUNNING, health(false, 9), None, LOADING_S), Phase::Starting);
         assert_eq!(phase(RUNNING, health(true, 0), None, 1), Phase::Healthy);
     }
 

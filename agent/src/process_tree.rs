@@ -19,6 +19,8 @@ pub enum End {
     Killed(Signal),
     /// This does not count as a crash.
     LeaseExpired,
+    /// The agent killed it, because it did not respond.
+    Hung,
     NotStarted(String),
     Unknown,
 }
@@ -29,6 +31,7 @@ impl fmt::Display for End {
             Self::Exited(code) => write!(f, "exited with code {code}"),
             Self::Killed(signal) => write!(f, "killed by {signal}"),
             Self::LeaseExpired => f.write_str("killed because its lease expired"),
+            Self::Hung => f.write_str("killed because it did not respond"),
             Self::NotStarted(error) => write!(f, "not started: {error}"),
             Self::Unknown => f.write_str("ended; its exit code is not known"),
         }

@@ -125,7 +125,7 @@ pub fn exit_as(end: &End) -> ! {
         End::Exited(code) => std::process::exit(*code),
         End::Killed(signal) => *signal,
         End::LeaseExpired => SIGNAL_LEASE_EXPIRED,
-        End::NotStarted(_) | End::Unknown => std::process::exit(1),
+        End::Hung | End::NotStarted(_) | End::Unknown => std::process::exit(1),
     };
     // A core dump of the watchdog would replace that of the role.
     let _ = prctl::set_dumpable(false);

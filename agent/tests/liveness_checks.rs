@@ -7,7 +7,7 @@ use std::{
 };
 
 use vp_common::ports::METRICS_PORT;
-use vp_proto::v1::{Assignment, Phase};
+use vp_proto::v1::{Assignment, Phase, exit::End};
 use vp_testkit::processes::{Signal, alive, signal};
 
 use crate::cluster::{Node, assignment};
@@ -67,7 +67,7 @@ fn a_stopped_process_is_killed_and_restarted() {
     node.want(vec![assignment("server", 7, "quorum"), assignment("writer", 8, "exclusive")]);
     let stopped = ["server-1", "writer-1"].map(|slot| {
         let report = node.reported(slot, Phase::Healthy);
-        assert_eq!(report.hang, None);
+        assert_eq!(report.recent_hangs, 0);
         // The process of an exclusive role is a child of its watchdog.
         let role = if slot == "writer-1" { node.shell_under(slot, report.pid) } else { report.pid };
         signal(role, Signal::SIGSTOP);
@@ -77,9 +77,10 @@ fn a_stopped_process_is_killed_and_restarted() {
         let again = node.restarted(slot, before);
         assert!(!alive(role), "{slot}");
         assert_eq!(again.restarts, 1, "{slot}");
-        assert!(again.hang.is_some_and(|hang| hang.at_ms > 0), "{slot}");
+        assert_eq!(again.recent_hangs, 1, "{slot}");
+        assert_eq!(again.last_exit.unwrap().end, Some(End::Hung(true)), "{slot}");
     }
-    assert_eq!(node.observation("server-1").unwrap().hang.unwrap().log, "before it serves");
+    assert_eq!(node.observation("server-1").unwrap().last_exit.unwrap().log, "before it serves");
 
     let scrape = || vp_testkit::scrape(SocketAddr::from((node.address(), METRICS_PORT))).unwrap();
     let served = scrape();
@@ -123,8 +124,8 @@ fn a_process_that_starts_slowly_is_not_killed() {
     let node = start_server("4", "60000");
     let report = node.reported("server-1", Phase::Healthy);
     assert_eq!(
-        (report.restarts, report.hang),
-        (0, None),
+        (report.restarts, report.recent_hangs),
+        (0, 0),
         "it took four times its liveness deadline"
     );
 }
@@ -134,7 +135,9 @@ fn a_process_that_starts_slowly_is_not_killed() {
 fn a_process_that_never_responds_is_killed_after_its_startup_deadline() {
     let begun = Instant::now();
     let node = start_server("1000", "2000");
-    node.eventually("it is killed", || node.observation("server-1")?.hang);
+    node.eventually("it is killed", || {
+        (node.observation("server-1")?.recent_hangs > 0).then_some(())
+    });
     assert!(begun.elapsed() >= Duration::from_millis(1900), "{:?}", begun.elapsed());
 }
 
@@ -154,5 +157,5 @@ fn an_agent_that_was_paused_does_not_kill_a_process_that_responds() {
     // Long enough to kill a process and to report it.
     node.eventually("more heartbeats", || (heartbeats() > already + 4).then_some(()));
     let after = node.reported("server-1", Phase::Healthy);
-    assert_eq!((after.pid, after.restarts, after.hang), (before.pid, 0, None));
+    assert_eq!((after.pid, after.restarts, after.recent_hangs), (before.pid, 0, 0));
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, atomic::Ordering::Relaxed};
 use vp_aws::autoscaling::{AutoScalingGroup, GroupInstance, InstanceLifecycle};
 use vp_cluster::{
     ClusterState, Group, GroupSpec, GroupState, Launch, Leave, Lifecycle, NodeId,
-    ObservedAutoScalingGroup, Resize, ResizeStatus,
+    ObservedAutoScalingGroup, Replacement, ReplacementPhase, Resize, ResizeStatus,
 };
 use vp_coordinator::{
     api::agents::open_session,
@@ -31,7 +31,8 @@ fn workers(leaver: bool) -> ClusterState {
     state.groups.insert(Group::Workers, GroupState { size: 1, ..GroupState::default() });
     state.nodes.values_mut().for_each(|node| node.group = Group::Workers);
     if let Some(node) = state.nodes.get_mut(&NodeId::from("i-2")) {
-        node.leaving = Some(Leave::ScaleIn);
+        let phase = ReplacementPhase::Terminating;
+        node.leaving = Some(Replacement { why: Leave::ScaleIn, phase, deadline_unix_ms: 0 });
         node.lifecycle = Lifecycle::Draining;
     }
     state
@@ -63,7 +64,7 @@ impl Test {
     /// The Auto Scaling group has exactly the nodes of `state`. Calls do not change it.
     async fn start(state: ClusterState) -> Self {
         let ids: Vec<&str> = state.nodes.keys().map(|id| id.0.as_str()).collect();
-        let group = describe("workers", ids.len().try_into().unwrap(), 5, &ids);
+        let group = describe("workers", ids.len().try_into().unwrap(), 7, &ids);
         let coordinator = Coordinator::start(state).await;
         let region = coordinator.ec2().0;
         region.groups.lock().unwrap().push(group);
@@ -127,7 +128,7 @@ async fn groups_are_described_every_five_seconds_and_every_second_while_an_insta
 async fn a_failed_call_stops_the_later_ones_and_is_repeated_after_growing_pauses() {
     let mut test = Test::start(workers(true)).await;
     *test.region.denied.lock().unwrap() = Some("capacity");
-    let attempt = "describe, capacity 1 of 5";
+    let attempt = "describe, capacity 1 of 7";
     for (now_ms, calls) in
         [(1000, attempt), (1200, ""), (2000, attempt), (3000, "describe"), (4000, attempt)]
     {
@@ -137,7 +138,7 @@ async fn a_failed_call_stops_the_later_ones_and_is_repeated_after_growing_pauses
     *test.region.denied.lock().unwrap() = Some("describe");
     assert_eq!(test.round(8000).await, "describe", "the failed call may have had an effect");
     *test.region.denied.lock().unwrap() = None;
-    assert_eq!(test.round(9000).await, "describe, capacity 1 of 5, terminate i-2");
+    assert_eq!(test.round(9000).await, "describe, capacity 1 of 7, terminate i-2");
     assert_eq!(test.round(9200).await, "", "the observation has the effect of the calls");
     test.coordinator.stop().await;
 }
@@ -172,50 +173,4 @@ async fn an_instance_that_a_resize_has_overtaken_does_not_become_a_node() {
         assert_eq!(test.try_join(InstanceLifecycle::InService).await, joins, "{image}");
         test.coordinator.stop().await;
     }
-}
-
-/// A core group of size 2, with `i-1` in `z1` and `i-2` in `z2`. `i-2` leaves for maintenance.
-fn core_with_leaver() -> ClusterState {
-    let mut state = state_with(&["i-1", "i-2"]);
-    let spec = workers(false).spec.groups[&Group::Workers].clone();
-    let zones = vec!["z1".into(), "z2".into()];
-    state.spec.groups.insert(Group::Core, GroupSpec { min: 2, max: 2, zones, ..spec });
-    state.groups.insert(Group::Core, GroupState { size: 2, ..GroupState::default() });
-    let leaver = state.nodes.get_mut(&NodeId::from("i-2")).unwrap();
-    leaver.zone = "z2".into();
-    leaver.leaving = Some(Leave::Maintenance);
-    state
-}
-
-#[tokio::test]
-async fn a_zone_is_described_again_before_another_one_gets_its_surge() {
-    // The first zone no longer needs its surge, but may launch an instance before it is told so.
-    for (instances, calls) in
-        [(&["i-1", "i-3"][..], "describe"), (&["i-1"], "describe, capacity 2 of 2")]
-    {
-        let mut test = Test::start(core_with_leaver()).await;
-        *test.region.groups.lock().unwrap() =
-            vec![describe("z1", 2, 2, &["i-1"]), describe("z2", 1, 2, &["i-2"])];
-        assert_eq!(test.round(1000).await, "describe, capacity 1 of 2");
-
-        test.region.groups.lock().unwrap()[0] = describe("z1", 1, 2, instances);
-        assert_eq!(test.round(1200).await, calls);
-        test.coordinator.stop().await;
-    }
-}
-
-#[tokio::test]
-async fn a_booting_instance_keeps_the_surge_while_a_stale_description_may_omit_it() {
-    let mut test = Test::start(core_with_leaver()).await;
-    *test.region.groups.lock().unwrap() =
-        vec![describe("z1", 1, 2, &["i-1", "i-3"]), describe("z2", 1, 2, &["i-2"])];
-    assert_eq!(test.round(1000).await, "describe");
-    assert_eq!(test.round(20_000).await, "describe");
-
-    // Only an answer from before its first listing can omit an instance that exists.
-    test.region.groups.lock().unwrap()[0] = describe("z1", 1, 2, &["i-1"]);
-    for (now_ms, calls) in [(30_000, "describe"), (31_000, "describe, capacity 2 of 2")] {
-        assert_eq!(test.round(now_ms).await, calls, "at {now_ms} ms");
-    }
-    test.coordinator.stop().await;
 }

@@ -4,6 +4,8 @@
 //! by tens of percent. S3, Lambda, traffic and CPU credits depend on the use, and [`Usage`] leaves
 //! them out.
 
+use vp_cluster::GroupSpec;
+
 use crate::config::Config;
 use crate::names::ZONES;
 
@@ -127,6 +129,18 @@ impl Usage {
     /// Estimates the usage while the given number of workers runs. `vcpus` has the vCPUs of one
     /// instance of each of [`crate::GROUPS`].
     pub fn estimate(config: &Config, vcpus: [u32; 3], workers: u32) -> Self {
+        Self::estimate_with(config, vcpus, config.core().min, workers)
+    }
+
+    /// Estimates the most that the Auto Scaling groups allow while nodes are being replaced, apart
+    /// from spot instances that AWS is taking back.
+    pub fn estimate_peak(config: &Config, vcpus: [u32; 3]) -> Self {
+        let core = config.core().min.saturating_add(ZONES.into());
+        let workers = config.workers().max.saturating_add(GroupSpec::EXTRA_INSTANCES);
+        Self::estimate_with(config, vcpus, core, workers)
+    }
+
+    fn estimate_with(config: &Config, vcpus: [u32; 3], core: u32, workers: u32) -> Self {
         let [coordinators_type, core_type, workers_type] = config.instance_types();
         let [coordinator_vcpus, core_vcpus, worker_vcpus] = vcpus;
         let worker_vcpus = if config.workers().spot { 0 } else { worker_vcpus };
@@ -136,7 +150,7 @@ impl Usage {
         // The sizes of the root volumes are those of the template.
         for (type_names, count, vcpus, root_gib) in [
             (coordinators_type, ZONES.into(), coordinator_vcpus, 10.0),
-            (core_type, config.core().min, core_vcpus, 20.0),
+            (core_type, core, core_vcpus, 20.0),
             (workers_type, workers, worker_vcpus, 100.0),
         ] {
             usage.instances = usage.instances.saturating_add(count);
@@ -189,6 +203,9 @@ mod tests {
     fn the_default_fits_a_new_account_also_while_one_instance_is_replaced() {
         let largest = estimate("", Config::default().workers().max);
         assert!(largest.vcpus <= 16 && largest.instances < 9, "{largest:?}");
+
+        let peak = Usage::estimate_peak(&Config::default(), [2; 3]);
+        assert_eq!(peak.instances, largest.instances + 3 + 3);
         assert_eq!(estimate("groups: {workers: {spot: true}}", 2).vcpus, 12);
     }
 

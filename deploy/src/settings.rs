@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use vp_aws::ec2::Launch;
+use vp_cluster::GroupSpec;
 use vp_cluster::instance_types::MAX_WORKER_TYPES;
 use vp_common::role::Group;
 use vp_common::user_data::{self, AutoScalingGroup, Coordinator, GroupFile, SpecFile, UserData};
@@ -241,8 +242,8 @@ impl StackSettings {
         Ok(parameters)
     }
 
-    /// Returns the sizes of the node groups at the first start. Each maximum has room for one more
-    /// instance, so that a replacement can start while a node leaves.
+    /// Returns the sizes of the node groups at the first start. Each maximum has room for the
+    /// successors of nodes that leave.
     pub(crate) fn initial_capacities(&self, names: &Names) -> Vec<Capacity> {
         let mut capacities = Vec::new();
         let core_per_zone = spread_over_zones(self.group(Group::Core).min);
@@ -251,7 +252,8 @@ impl StackSettings {
         }
 
         let GroupFile { min, max, .. } = self.group(Group::Workers);
-        capacities.push(Capacity { group: names.workers_group(), desired: min, max: max + 1 });
+        let max = max + GroupSpec::EXTRA_INSTANCES;
+        capacities.push(Capacity { group: names.workers_group(), desired: min, max });
         capacities
     }
 

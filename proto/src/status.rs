@@ -49,6 +49,7 @@ pub struct ClusterStatus {
     pub pods: Vec<PodStatus>,
     pub moves: Vec<String>,
     pub alarms: Vec<String>,
+    pub repair_pause: Option<RepairPause>,
     /// The number of the coordinator that responded.
     pub answered_by: Option<u64>,
     /// The age of its copy of the state, which is 0 if it leads, and `u64::MAX` if it is unknown.
@@ -61,6 +62,14 @@ impl ClusterStatus {
         let is_leaderless = self.health == Health::QuorumLost && self.leader.is_none();
         self.health != Health::Unknown && !is_leaderless
     }
+}
+
+/// An operator has stopped all voluntary disruption.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RepairPause {
+    pub by: String,
+    pub until_unix_ms: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -200,6 +209,8 @@ pub struct NodeStatus {
     /// It has booted, but one of its per-node slots is not healthy.
     pub unhealthy: bool,
     pub cordoned: bool,
+    /// An operator has undone its replacement, so vp leaves it alone.
+    pub kept: bool,
     pub session: u64,
     /// The time since its last heartbeat, if the responding coordinator has received one.
     pub silent_ms: Option<u64>,
@@ -244,8 +255,10 @@ pub struct ServiceStatus {
     pub role: String,
     pub wanted: usize,
     pub placed: usize,
-    /// Only the leader knows this and the next two, because only it receives reports.
+    /// Only the leader knows this and the next three, because only it receives reports.
     pub healthy: Option<usize>,
+    /// The members without a fresh report, which count as neither healthy nor lost.
+    pub unknown: Option<usize>,
     /// How many more members may fail before it stops.
     pub tolerates: Option<usize>,
     pub serving: Option<bool>,
@@ -353,7 +366,23 @@ pub struct Event {
 pub struct PlanReport {
     pub revision: u64,
     pub actions: Vec<String>,
+    pub replacements: Vec<Replacement>,
     pub gates: Vec<Gate>,
+}
+
+/// A node that leaves its group.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Replacement {
+    pub instance: String,
+    /// The same code as in [`NodeStatus::leaving`].
+    pub reason: String,
+    /// The reason as a text for people.
+    pub detail: String,
+    /// One of `launching`, `draining`, `vacating` and `terminating`.
+    pub phase: String,
+    /// When the phase times out.
+    pub deadline_unix_ms: u64,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -442,6 +471,7 @@ mod tests {
             ("Slot", json!(SlotStatus::default())),
             ("Pod", json!(PodStatus::default())),
             ("Event", json!(Event::default())),
+            ("Replacement", json!(Replacement::default())),
             ("Gate", json!(Gate::default())),
         ] {
             // An entry continues on indented lines, and has the keys of its parts in brackets.

@@ -9,7 +9,7 @@ from processes import Process, list_processes
 from target import Target
 
 CENSUS_EVERY_S = 2
-STOP_EVENTS = ("slot_releasing", "slot_rebuilding")
+STOP_EVENTS = ("slot_releasing", "slot_rebuilding", "slot_restarted")
 
 
 class Quorums:

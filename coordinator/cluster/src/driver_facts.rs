@@ -21,13 +21,10 @@ pub(crate) fn read_driver_facts<'a>(
     let mut reports = obs.slots.iter().filter(|(_, report)| report.facts.contains_key("work_s"));
     let (_, report) = reports.find(|(id, _)| {
         let Some(slot) = state.slots.get(id) else { return false };
-        let node = slot.holder.as_ref().and_then(|holder| obs.nodes.get(holder));
-        let heartbeat_ms = node.and_then(|node| node.last_heartbeat_ms);
-        let is_fresh = heartbeat_ms.is_some_and(|at_ms| obs.elapsed_ms(at_ms) <= obs.lease_ms);
 
         // A worker decodes untrusted files, so it must not decide what the cluster costs.
         let is_trusted = state.role(id).is_some_and(|role| role.group == Group::Core);
-        is_trusted && is_fresh && is_healthy(obs, id, slot)
+        is_trusted && is_healthy(state, obs, id, slot)
     })?;
     Some(&report.facts)
 }

@@ -1,51 +1,115 @@
-//! Decides that a node is faulty: it sends heartbeats, but a symptom has outlasted its grace time.
-//! `groups::symptoms` observes the symptoms, and `groups::repair` replaces the node.
+//! Records in Raft which slots have failed and which nodes are faulty, and when that is over.
+//!
+//! A node is faulty if it sends heartbeats, but its root disk stays full, the driver blames it for
+//! its tasks, or the ladder of one of its slots has reached it. `groups` replaces such a node.
 
 use std::collections::BTreeMap;
 
-use crate::model::{ClusterState, Group, Leave, Node, NodeId, Observations, Symptom};
+use crate::{
+    driver_facts::{read_driver_facts, read_faulty_workers},
+    model::{
+        ClusterState, Command, Fault, Group, Node, NodeId, Observations, ReplacementPhase,
+        RootDisk, Slot, SlotId, Symptom,
+    },
+    planner,
+    symptoms::{find_symptom, is_steady},
+};
 
 /// A disk may be full for this many leases, because a role that restarts often makes room.
 const DISK_GRACE_LEASES: u64 = 4;
-/// In this time an agent restarts a process that hangs, and a Spark worker finds a new master.
-const UNHEALTHY_GRACE_MS: u64 = 60_000;
-/// The roles of a core node get more time, because its replacement moves members of quorums.
-const CORE_GRACE_MS: u64 = 300_000;
-/// After this time, neither a start nor saturated CPUs explain an unhealthy role.
-const MAX_GRACE_MS: u64 = 600_000;
 
-/// Finds the live nodes that are faulty, including those that already leave for that reason.
-pub fn find_faulty_nodes<'a>(
-    state: &'a ClusterState,
-    obs: &Observations,
-) -> BTreeMap<&'a NodeId, Symptom> {
-    let live_nodes = state.nodes.iter().filter(|(_, node)| node.is_live());
-    live_nodes.filter_map(|(id, node)| Some((id, diagnose(obs, id, node)?))).collect()
-}
-
-/// Returns the symptom that makes a node faulty, if it has one.
-pub(crate) fn diagnose(obs: &Observations, id: &NodeId, node: &Node) -> Option<Symptom> {
-    if let Some(Leave::Faulty(symptom)) = node.leaving {
-        return Some(symptom);
+/// Returns the commands that bring the recorded failures and faults up to date.
+pub fn facts(state: &ClusterState, obs: &Observations) -> Vec<Command> {
+    let mut facts = Vec::new();
+    for (id, slot) in &state.slots {
+        facts.extend(check_slot(state, obs, id, slot));
     }
-    find_lasting_symptom(obs, id, node)
+
+    let mut faults = find_faults(state, obs);
+    for (id, node) in state.nodes.iter().filter(|(id, node)| node.is_live() && obs.is_heard(id)) {
+        let fault = faults.remove(id);
+        let has_changed = match &node.fault {
+            None => fault.is_some(),
+            Some(recorded) => {
+                fault.as_ref() != Some(recorded) && has_recovered(state, obs, id, node, recorded)
+            }
+        };
+        if has_changed {
+            facts.push(Command::SetFault { node: id.clone(), fault });
+        }
+    }
+
+    if state.repair_pause.as_ref().is_some_and(|pause| pause.is_over(obs.unix_ms)) {
+        facts.push(Command::ExpireRepairPause);
+    }
+    facts
 }
 
-/// Returns the symptom that a node shows now, if its grace time is over.
-pub(crate) fn find_lasting_symptom(
+fn check_slot(
+    state: &ClusterState,
+    obs: &Observations,
+    id: &SlotId,
+    slot: &Slot,
+) -> Option<Command> {
+    if slot.current_failure().is_none()
+        && let Some(symptom) = find_symptom(state, obs, id, slot)
+    {
+        return Some(Command::SlotFailed {
+            slot: id.clone(),
+            generation: slot.generation,
+            symptom,
+        });
+    }
+
+    let required_ms = slot.failures.last()?.symptom.repaired_after_ms();
+    let steady_ms = obs.elapsed_ms(*obs.repair.steady_since_ms.get(id)?);
+    let is_repaired = steady_ms >= required_ms && is_steady(state, obs, id, slot);
+    is_repaired.then(|| Command::SlotRepaired { slot: id.clone() })
+}
+
+/// Finds the fault that each node shows now.
+fn find_faults<'a>(state: &'a ClusterState, obs: &Observations) -> BTreeMap<&'a NodeId, Fault> {
+    let mut faults = BTreeMap::new();
+    for (slot, failure) in planner::list_slots_needing_new_node(state, obs) {
+        faults.insert(&failure.node, Fault { symptom: failure.symptom, slot: Some(slot.clone()) });
+    }
+
+    let faulty_workers = read_faulty_workers(state, obs);
+    for (id, node) in state.nodes_of(Group::Workers) {
+        if let Some(&symptom) = faulty_workers.get(node.address.as_str()) {
+            faults.insert(id, Fault { symptom, slot: None });
+        }
+    }
+
+    // A full disk may cause all other symptoms, so it takes their place, also in its grace time.
+    for id in state.nodes.keys().filter(|id| obs.root_disk(id).is_full()) {
+        faults.remove(id);
+        let since_ms = obs.repair.disk_full_since_ms.get(id).copied().unwrap_or(obs.now_ms);
+        if obs.elapsed_ms(since_ms) >= DISK_GRACE_LEASES * obs.lease_ms {
+            faults.insert(id, Fault { symptom: Symptom::DiskFull, slot: None });
+        }
+    }
+    faults
+}
+
+/// Whether a fault is known to be over, and the node's drain has not begun. That no fault shows is
+/// not enough, because a new leader has no timers, and a slot may have moved away.
+fn has_recovered(
+    state: &ClusterState,
     obs: &Observations,
     id: &NodeId,
     node: &Node,
-) -> Option<Symptom> {
-    let observed = obs.scaling.symptoms.get(id)?;
-    let grace_ms = match observed.symptom {
-        Symptom::DiskFull => DISK_GRACE_LEASES * obs.lease_ms,
-        _ if node.group == Group::Core => CORE_GRACE_MS,
-        Symptom::Unhealthy => UNHEALTHY_GRACE_MS,
-        // The agent or the driver has already tried again.
-        _ => 0,
-    };
-    let has_lasted = obs.elapsed_ms(observed.explained_ms) >= grace_ms
-        || obs.elapsed_ms(observed.since_ms) >= MAX_GRACE_MS;
-    has_lasted.then_some(observed.symptom)
+    fault: &Fault,
+) -> bool {
+    if node.leaving.is_some_and(|replacement| replacement.phase > ReplacementPhase::Launching) {
+        return false;
+    }
+
+    match &fault.slot {
+        Some(failed) => state.slots.get(failed).is_none_or(|slot| {
+            slot.holder.as_ref() == Some(id) && is_steady(state, obs, failed, slot)
+        }),
+        None if fault.symptom == Symptom::DiskFull => obs.root_disk(id) == RootDisk::HasRoom,
+        None => read_driver_facts(state, obs).is_some(),
+    }
 }

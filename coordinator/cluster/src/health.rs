@@ -1,4 +1,5 @@
-//! The health of the cluster: which roles serve, and how many more failures each one tolerates.
+//! The one view of health: which slots and roles serve, and how many more failures each role
+//! tolerates. The planner, placement, alarms and operators all see this view.
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
@@ -6,8 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    failure_detector::{Brake, has_recent_heartbeat},
-    faults::find_faulty_nodes,
+    failure_detector::Brake,
     model::{
         Alarm, AlarmKind, CLUSTER, ClusterState, ExternalText, Fencing, Group, Lifecycle,
         Membership, NodeId, Observations, ObservedPod, Phase, RoleName, RoleSpec, Slot, SlotId,
@@ -34,9 +34,13 @@ pub struct Service {
     pub wanted: usize,
     pub placed: usize,
     pub healthy: usize,
+    /// The members without a fresh report. They count as neither healthy nor lost.
+    pub unknown: usize,
     /// How many more members may fail before it stops serving.
     pub tolerates: usize,
     pub serving: bool,
+    /// Whether it would serve if all unknown members did.
+    pub may_serve: bool,
 }
 
 /// Returns the number of healthy members that a role needs to serve.
@@ -53,9 +57,31 @@ fn count_needed(membership: Membership, fencing: Fencing, wanted: usize) -> usiz
     }
 }
 
-/// Whether a slot has a holder and is healthy there, at the current generation.
-pub fn is_healthy(obs: &Observations, id: &SlotId, slot: &Slot) -> bool {
-    slot.holder.is_some() && !slot.releasing && obs.phase(id, slot.generation) == Phase::Healthy
+/// What the leader knows about whether a slot serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SlotHealth {
+    /// A fresh report says that its probe succeeds.
+    Serving,
+    /// It has no live holder, was asked to stop, or has a fresh report of another phase.
+    NotServing,
+    /// Its holder is silent, or has not reported it to this leader yet.
+    Unknown,
+}
+
+pub fn assess(state: &ClusterState, obs: &Observations, id: &SlotId, slot: &Slot) -> SlotHealth {
+    let is_in_service =
+        state.holder(slot).is_some_and(|(_, node)| node.is_live() && !node.is_terminating());
+    match obs.phase(id, slot.generation) {
+        _ if !is_in_service || slot.releasing => SlotHealth::NotServing,
+        Phase::Healthy => SlotHealth::Serving,
+        Phase::Unknown => SlotHealth::Unknown,
+        _ => SlotHealth::NotServing,
+    }
+}
+
+/// Whether a slot is known to serve.
+pub fn is_healthy(state: &ClusterState, obs: &Observations, id: &SlotId, slot: &Slot) -> bool {
+    assess(state, obs, id, slot) == SlotHealth::Serving
 }
 
 /// Fewer exits in a row prove nothing, because a service may repair its files as it fails.
@@ -87,20 +113,23 @@ pub(crate) fn are_dependencies_serving(
     role: &RoleName,
 ) -> bool {
     let Some(spec) = state.spec.roles.get(role) else { return false };
-    spec.after.iter().all(|needed| {
-        // The last report of a silent node may still say that its slots are healthy.
-        let healthy = state.slots_of(needed).filter(|(id, slot)| is_healthy(obs, id, slot));
-        let mut holders = healthy.filter_map(|(_, slot)| slot.holder.as_ref());
-        holders.all(|holder| has_recent_heartbeat(obs, holder))
-            && serving(state, obs, needed)
-            && are_dependencies_serving(state, obs, needed)
-    })
+    let serves =
+        |needed| serving(state, obs, needed) && are_dependencies_serving(state, obs, needed);
+    spec.after.iter().all(serves)
 }
 
 /// Returns the health of one role, or `None` if there is no such role or it is being removed.
 pub fn service(state: &ClusterState, obs: &Observations, role: &RoleName) -> Option<Service> {
     let spec = state.spec.roles.get(role).filter(|spec| !spec.removed)?;
-    let healthy = state.slots_of(role).filter(|(id, slot)| is_healthy(obs, id, slot)).count();
+    let members_with = |health: SlotHealth| -> Vec<u32> {
+        let slots =
+            state.slots_of(role).filter(|(id, slot)| assess(state, obs, id, slot) == health);
+        slots.map(|(_, slot)| slot.member_id).collect()
+    };
+    let healthy_members = members_with(SlotHealth::Serving);
+    let unknown_members = members_with(SlotHealth::Unknown);
+    let healthy = healthy_members.len();
+
     let wanted = match state.spec.groups.get(&spec.group) {
         // A worker that boots or leaves is normal. Only too few or failed ones are not.
         Some(workers) if spec.group == Group::Workers => {
@@ -109,44 +138,51 @@ pub fn service(state: &ClusterState, obs: &Observations, role: &RoleName) -> Opt
         }
         _ => state.wanted(role) as usize,
     };
+
     // The majority of an ensemble is counted over its voters: new members do not vote yet, dead
     // ones do.
-    let (counted, needed) = match find_voters(state, obs, role) {
-        Some(voters) => {
-            let votes = |(id, slot): &(&SlotId, &Slot)| {
-                voters.contains(&slot.member_id) && is_healthy(obs, id, slot)
-            };
-            (state.slots_of(role).filter(votes).count(), voters.len() / 2 + 1)
-        }
-        None => (healthy, count_needed(spec.membership, spec.fencing, wanted)),
+    let voters = find_voters(state, obs, role);
+    let needed = match &voters {
+        Some(voters) => voters.len() / 2 + 1,
+        None => count_needed(spec.membership, spec.fencing, wanted),
     };
+    let count_votes = |members: &[u32]| {
+        members.iter().filter(|id| voters.as_ref().is_none_or(|voters| voters.contains(id))).count()
+    };
+    let counted = count_votes(&healthy_members);
+
     Some(Service {
         role: role.clone(),
         wanted,
         placed: state.slots_of(role).filter(|(_, slot)| slot.holder.is_some()).count(),
         healthy,
+        unknown: unknown_members.len(),
         tolerates: counted.saturating_sub(needed),
         serving: counted >= needed,
+        may_serve: counted + count_votes(&unknown_members) >= needed,
     })
 }
 
-/// Kubernetes shows the pods of a dead node as ready for a while, so the node must be alive too.
-pub fn is_pod_healthy(state: &ClusterState, pod: &ObservedPod) -> bool {
-    let node = pod.node.as_ref().and_then(|id| state.nodes.get(id));
-    pod.ready && node.is_some_and(|node| node.is_live())
+/// Kubernetes shows the pods of a dead node as ready for a while, so the node must be heard too.
+pub fn is_pod_healthy(state: &ClusterState, obs: &Observations, pod: &ObservedPod) -> bool {
+    let node = pod.node.as_ref().and_then(|id| state.nodes.get_key_value(id));
+    pod.ready && node.is_some_and(|(id, node)| node.is_live() && obs.is_heard(id))
 }
 
 /// Returns the health of the services that run as pods. One healthy pod is enough to serve.
 pub fn workloads(state: &ClusterState, obs: &Observations) -> impl Iterator<Item = Service> {
     obs.workloads.iter().map(|(name, workload)| {
-        let healthy = workload.pods.iter().filter(|pod| is_pod_healthy(state, pod)).count();
+        let healthy = workload.pods.iter().filter(|pod| is_pod_healthy(state, obs, pod)).count();
+        let serving = healthy >= workload.wanted.min(1);
         Service {
             role: name.clone(),
             wanted: workload.wanted,
             placed: workload.pods.iter().filter(|pod| pod.node.is_some()).count(),
             healthy,
+            unknown: 0,
             tolerates: healthy.saturating_sub(1),
-            serving: healthy >= workload.wanted.min(1),
+            serving,
+            may_serve: serving,
         }
     })
 }
@@ -277,10 +313,11 @@ fn check_instances(
         report(Health::Degraded, format!("core has {nodes} of {} nodes", core.size));
     }
 
-    for (id, symptom) in find_faulty_nodes(state, obs) {
+    for (id, node) in state.nodes.iter().filter(|(_, node)| node.is_live()) {
         // Full disks are reported below, even before their grace time is over.
-        if symptom != Symptom::DiskFull {
-            report(Health::Degraded, format!("node {id} is faulty: {symptom}"));
+        if let Some(fault) = node.fault.as_ref().filter(|fault| fault.symptom != Symptom::DiskFull)
+        {
+            report(Health::Degraded, format!("node {id} is faulty: {}", fault.symptom));
         }
     }
     let full_nodes = state.nodes.keys().filter(|id| obs.root_disk(id).is_full());
@@ -335,9 +372,15 @@ fn check_services(state: &ClusterState, obs: &Observations) -> Vec<Reason> {
     for (role, spec) in sort_roles_by_dependency(state) {
         let Some(service) = service(state, obs, role) else { continue };
         let needs_quorum = service.wanted > 0 && spec.fencing == Fencing::Quorum;
-        let counts = format!("{} of {} {role} healthy", service.healthy, service.wanted);
+        let mut counts = format!("{} of {} {role} healthy", service.healthy, service.wanted);
+        if service.unknown > 0 {
+            counts.push_str(&format!(", {} unknown", service.unknown));
+        }
+
         let min = spec.min as usize;
-        if !service.serving && needs_quorum {
+        if !service.serving && service.may_serve {
+            report(if needs_quorum { Health::NoTolerance } else { Health::Degraded }, counts);
+        } else if !service.serving && needs_quorum {
             report(Health::QuorumLost, format!("{counts}; it has no quorum"));
         } else if !service.serving {
             report(Health::Degraded, format!("{counts}; it does not serve"));

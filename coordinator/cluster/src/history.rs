@@ -117,7 +117,6 @@ impl Recorder {
                 u64::from(was_in_service)
             }
             EventKind::SlotExited { skipped, .. } => 1 + u64::from(skipped),
-            EventKind::SlotHung { .. } => 1,
             _ => 0,
         }
     }

@@ -30,10 +30,10 @@
 //! - Slots of a role move after `NodeLost` if [`RoleSpec::lease_is_proof`]. All others wait for
 //!   `NodeFenced`.
 //! - `model` has the types. A `Gate` describes something that is wanted and blocked.
-//! - `failure_detector::hangs` records processes that run but do not respond. Their agent starts
-//!   them again. If that does not help, `planner` moves the slot.
-//! - `crash_loops` does the same for processes that keep exiting.
-//! - `faults` decides that a node is faulty although it sends heartbeats.
+//! - `health` is the one view of which slots serve, and `disruption` the one answer to whether a
+//!   slot may be stopped voluntarily.
+//! - `symptoms` finds the slots that are not healthy by their deadline, `faults` records them and
+//!   the faulty nodes, and `planner::ladder` chooses their repair.
 //! - `alarms` finds what an operator should examine, and decides when to notify them.
 //! - `exits` records processes that ended although nobody stopped them.
 //! - `groups` decides how many nodes each group has, and which ones leave.
@@ -48,7 +48,7 @@
 pub mod alarms;
 pub mod apply;
 pub mod coordinators;
-pub mod crash_loops;
+pub mod disruption;
 mod driver_facts;
 pub mod ensembles;
 pub mod exits;
@@ -64,6 +64,7 @@ pub mod planner;
 pub mod reconcile;
 pub mod recovery_events;
 pub mod status;
+pub mod symptoms;
 
 pub use apply::apply;
 pub use model::*;

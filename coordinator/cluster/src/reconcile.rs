@@ -4,8 +4,8 @@
 
 use crate::{
     ensembles::{kafka, start_gates, zookeeper, zookeeper_reset},
-    failure_detector::{self, Brake, hangs},
-    groups,
+    failure_detector::{self, Brake},
+    faults, groups,
     model::{
         ClusterState, Command, Gate, Membership, Observations, Phase, Plan, RoleName, RoleSpec,
         SlotId,
@@ -91,7 +91,7 @@ pub fn facts(state: &ClusterState, obs: &Observations) -> Vec<Command> {
             facts.push(Command::SlotInitialized { slot: id.clone(), generation: slot.generation });
         }
     }
-    facts.extend(hangs::facts(state, obs));
+    facts.extend(faults::facts(state, obs));
     facts.extend(ensembles(state).filter_map(|role| zookeeper::bootstrap(state, role)));
     facts.extend(ensembles(state).filter_map(|role| zookeeper::read_config(state, obs, role)));
     facts.extend(fixed_quorums(state).filter_map(|role| zookeeper::bootstrap(state, role)));

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
 
 use crate::health::Health;
-use crate::model::{EventKind, Leave, Lifecycle};
+use crate::model::{End, EventKind, Leave, Lifecycle};
 
 /// The record `status.json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -123,8 +123,11 @@ pub fn summarize(kind: &EventKind) -> Option<String> {
         EventKind::NodeFenced { .. } => "was terminated".to_owned(),
         EventKind::SlotReleased { node } => format!("was stopped on {node}"),
         EventKind::SlotHealthy { node, .. } => format!("became healthy on {node}"),
+        EventKind::SlotExited { end: End::Hung, .. } => "hung, and was killed".to_owned(),
         EventKind::SlotExited { .. } => "exited".to_owned(),
-        EventKind::SlotHung { .. } => "hung, and was killed".to_owned(),
+        EventKind::SlotRestarted { .. } => "was restarted".to_owned(),
+        EventKind::RepairsPaused { .. } => "had its repairs paused".to_owned(),
+        EventKind::RepairsResumed => "had its repairs resumed".to_owned(),
         EventKind::GroupScaled { from, to, .. } => format!("scaled from {from} to {to}"),
         EventKind::GroupBoundsChanged { min, max, .. } => format!("may have {min} to {max} nodes"),
         EventKind::ResizeStarted { to, .. } => format!("began to change to {to}"),

@@ -186,7 +186,7 @@ fn each_kind_of_alarm_has_a_runbook_that_states_its_grace_time() {
     // This has the fields of all kinds, and serde's error lists their codes.
     let mut fields = serde_json::json!({
         "alarm": "?", "healthy": 0, "min": 0, "slot": crate::fixture::slot("kafka-1"),
-        "node": "i-1", "others": 0, "exits": 0, "gate": "", "hangs": {}, "log": [], "text": "",
+        "node": "i-1", "others": 0, "exits": 0, "gate": "", "symptom": "unhealthy", "text": "",
         "seconds": 0, "error": "", "free_mib": 0, "reason": "", "member": 1, "index": 0,
         "failed": 0, "requests": 0,
     });

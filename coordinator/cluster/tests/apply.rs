@@ -252,7 +252,10 @@ fn step(s: &mut Fixture, what: u8, pick: u8) {
     let session = s.state.nodes.get(&node).map(|node| node.session).unwrap_or_default();
     let by = "ada".to_owned();
     let command = match what % 17 {
-        0 | 1 => node_in(&node.0, zone),
+        0 | 1 => {
+            s.heartbeat(&node.0, s.obs.now_ms);
+            node_in(&node.0, zone)
+        }
         2 => Command::NodeLost { node, session, silent_ms: 1 },
         3 => Command::NodeFenced { node },
         4 => Command::SetDraining { node, draining: !pick.is_multiple_of(3) },
@@ -266,7 +269,7 @@ fn step(s: &mut Fixture, what: u8, pick: u8) {
             None => Command::SlotInitialized { slot: id, generation },
         },
         8 => {
-            s.obs.now_ms += 30_000;
+            s.wait(30_000);
             s.set_phase(&id.to_string(), Phase::Healthy);
             Command::SlotInitialized { slot: id, generation }
         }
@@ -319,8 +322,9 @@ fn play(history: &[(u8, u8)]) -> ClusterState {
     for (what, pick) in history {
         step(&mut s, *what, *pick);
         let before = s.state.clone();
-        let waiting = planner::slots_waiting_for_disk(&s.state);
-        s.obs.waiting_for_disk_since_ms = waiting.into_iter().map(|id| (id, 0)).collect();
+        let mut waiting = Default::default();
+        planner::record_disk_waits(&s.state, &s.obs, &mut waiting);
+        s.obs.waiting_for_disk_since_ms = waiting.into_keys().map(|id| (id, 0)).collect();
         s.apply_plan();
         check_moves(&before, &s.state);
         assert_eq!(s.plan(), [], "the first plan is complete");

@@ -50,7 +50,7 @@ fn an_exit_is_one_event_also_after_a_change_of_leader() {
     assert_eq!(s.slot("spark-driver-1").last_exit, Some(exit));
 
     // A restarted agent counts from 1 again.
-    s.obs.now_ms += 1;
+    s.wait(1);
     report(&mut s, 1);
     record(&mut s, &mut limits);
     assert_eq!(counted(&s), [1, 1]);
@@ -62,11 +62,11 @@ fn a_crash_loop_of_an_hour_has_few_events_that_count_all_its_exits() {
     let mut limits = ExitLimits::new();
     let mut entries = 0;
     for number in 1..=240 {
-        s.obs.now_ms += 15_000;
+        s.wait(15_000);
         report(&mut s, number);
         entries += record(&mut s, &mut limits);
     }
-    s.obs.now_ms += INTERVAL_MS;
+    s.wait(INTERVAL_MS);
     entries += record(&mut s, &mut limits);
     assert_eq!(entries, BURST + 3_600_000 / INTERVAL_MS);
     assert_eq!(counted(&s)[..BURST as usize], [1; BURST as usize]);

@@ -1,19 +1,18 @@
 //! Nodes that send heartbeats but cannot work are replaced. `full_disks.rs` has one more symptom.
 
 use vp_cluster::{
-    Command, End, EventKind, Exit, Group, Leave, NodeId, Notice, Phase, ResizeStatus, Symptom,
-    failure_detector::Brake,
-    groups,
-    health::{Coordinators, evaluate_health},
+    Command, EventKind, Group, Leave, NodeId, Notice, Phase, ResizeStatus, Symptom,
+    groups::{self, FIRST_BACKOFF_MS},
+    symptoms::DEADLINE_MS,
 };
 
-use crate::fixture::{
-    slot,
-    world::{BOOT_S, Fault, World, spec_with_groups},
+use crate::fixture::world::{
+    BOOT_S, CORE_GRACE_S, Fault, REPAIRED_AFTER_S, TIMEOUT_S, World, spec_with_groups,
 };
 
 const REPLACE_S: u64 = BOOT_S + 5;
-const CORE_GRACE_S: u64 = 300;
+const DEADLINE_S: u64 = DEADLINE_MS / 1000;
+const BACKOFF_S: u64 = FIRST_BACKOFF_MS / 1000;
 const CRASHES: Fault = Fault::Crashes("worker");
 const UNHEALTHY: Fault = Fault::Stays("worker", Phase::Unhealthy);
 
@@ -37,11 +36,6 @@ fn break_nodes(world: &mut World, group: Group, count: usize, fault: Fault) -> V
     nodes
 }
 
-fn list_reasons(world: &World) -> Vec<String> {
-    let coordinators = Coordinators { wanted: 3, reachable: 3 };
-    evaluate_health(&world.s.state, &world.s.obs, coordinators, &Brake::Off).1
-}
-
 fn count_ready(world: &World) -> u32 {
     groups::report(&world.s.state, &world.s.obs)[1].ready
 }
@@ -53,12 +47,12 @@ fn check_only_worker_is_replaced((fault, grace_s, symptom): (Fault, u64, Symptom
     assert_eq!(world.s.node_mut(&worker.0).leaving, None);
 
     world.pass(1);
-    assert_eq!(list_reasons(&world)[0], format!("node {worker} is faulty: {symptom}"));
+    assert_eq!(world.list_reasons()[0], format!("node {worker} is faulty: {symptom}"));
 
     world.pass(REPLACE_S);
     assert_eq!(world.terminated, [worker]);
     assert_eq!(world.launched.len(), 3 + 2);
-    assert_eq!(list_reasons(&world), [""; 0]);
+    assert_eq!(world.list_reasons(), [""; 0]);
 }
 
 table! { check_only_worker_is_replaced:
@@ -66,54 +60,21 @@ table! { check_only_worker_is_replaced:
     hanging_tasks_replace_a_worker => (Fault::Tasks("hangs"), 0, Symptom::TasksHang),
     crawling_tasks_replace_a_worker => (Fault::Tasks("crawls"), 0, Symptom::TasksCrawl),
     a_crash_loop_replaces_a_worker => (CRASHES, 0, Symptom::CrashLoop),
-    an_unhealthy_worker_gets_a_minute => (UNHEALTHY, 60, Symptom::Unhealthy),
-    a_starting_worker_gets_ten_minutes =>
-        (Fault::Stays("worker", Phase::Starting), 600, Symptom::Unhealthy),
-}
-
-#[test]
-fn the_second_hang_replaces_a_worker() {
-    let mut world = pin_workers(1);
-    let generation = world.s.slot("worker-1").generation;
-    for (at_ms, terminated) in [(1, 0), (2, 1)] {
-        world.s.ok(Command::SlotHung { slot: slot("worker-1"), generation, at_ms });
-        world.pass(2 * REPLACE_S);
-        assert_eq!(world.terminated.len(), terminated);
-    }
-}
-
-#[test]
-fn a_worker_that_exits_on_purpose_is_in_no_crash_loop() {
-    for (code, symptom) in [(0, Symptom::Unhealthy), (1, Symptom::CrashLoop)] {
-        let mut fixture = pin_workers(1).s;
-        let node = fixture.holder("worker-1");
-        fixture.crash("worker-1");
-        let report = fixture.observed_slot("worker-1");
-        report.last_exit = Some(Exit {
-            node: node.clone(),
-            generation: report.generation,
-            number: 5,
-            unix_ms: 0,
-            end: End::Code(code),
-            log: Vec::new(),
-        });
-
-        let mut history = fixture.obs.scaling.clone();
-        groups::update_timers(&fixture.state, &fixture.obs, &mut history);
-        assert_eq!(history.symptoms[&node].symptom, symptom);
-    }
+    a_hang_loop_replaces_a_worker => (Fault::Hangs("worker"), 0, Symptom::HangLoop),
+    an_unhealthy_worker_is_restarted_first => (UNHEALTHY, 2 * DEADLINE_S, Symptom::Unhealthy),
 }
 
 fn check_worker_stays((fault, dependency): (Fault, &'static str)) {
     let mut world = pin_workers(1);
-    break_nodes(&mut world, Group::Core, 2, Fault::Stays(dependency, Phase::Unhealthy));
+    break_nodes(&mut world, Group::Core, 2, Fault::Stays(dependency, Phase::Starting));
     break_newest_worker(&mut world, fault);
     world.pass(700);
 
     // The worker needs some time to notice that the dependency is back.
     world.faults.clear();
     break_newest_worker(&mut world, UNHEALTHY);
-    world.pass(50);
+    world.pass(DEADLINE_S - 1);
+    assert_eq!(world.s.slot("worker-1").failures, []);
     assert_eq!(world.launched.len(), 3 + 1);
 }
 
@@ -129,17 +90,18 @@ fn a_worker_on_a_busy_host_gets_more_time() {
     let worker = break_newest_worker(&mut world, UNHEALTHY);
     for load_permille in [1000, 800].repeat(6) {
         world.s.observed_node(&worker.0).cpu_used_permille = load_permille;
-        world.pass(45);
+        world.pass(DEADLINE_S - 5);
     }
     assert_eq!(world.terminated, []);
 }
 
 #[test]
-fn many_faulty_workers_are_replaced_at_a_limited_rate() {
+fn at_most_three_faulty_workers_are_replaced_at_once() {
     let mut world = pin_workers(5);
-    let workers = break_nodes(&mut world, Group::Workers, 5, Fault::Tasks("fails"));
-    world.pass(59);
-    assert_eq!(world.terminated, workers[..3]);
+    let workers = break_nodes(&mut world, Group::Workers, 5, Fault::Tasks("hangs"));
+    world.busy.extend(workers.clone());
+    world.pass(REPLACE_S);
+    assert_eq!(workers.iter().filter(|id| world.phase_of(id).is_some()).count(), 3);
     assert_eq!(count_ready(&world), 3);
 
     world.pass(2 * REPLACE_S);
@@ -150,7 +112,7 @@ fn many_faulty_workers_are_replaced_at_a_limited_rate() {
 
 #[test]
 fn the_drain_of_a_faulty_worker_has_a_deadline() {
-    for notice in [None, Some(Notice::Spot)] {
+    for (notice, deadline_s) in [(None, 30), (Some(Notice::Spot), TIMEOUT_S)] {
         let mut world = pin_workers(1);
         let worker = break_newest_worker(&mut world, Fault::Tasks("hangs"));
         world.s.observed_node(&worker.0).notice = notice;
@@ -159,7 +121,7 @@ fn the_drain_of_a_faulty_worker_has_a_deadline() {
         assert_eq!(count_ready(&world), 1, "the replacement does not wait for the drain");
         assert_eq!(world.terminated, []);
 
-        world.pass(10);
+        world.pass(deadline_s - REPLACE_S + 5);
         assert_eq!(world.terminated, [worker]);
     }
 }
@@ -182,10 +144,20 @@ fn check_bad_image((size, fault): (u32, Fault)) {
     let mut world = pin_workers(size);
     world.image_fault = Some(fault);
     break_newest_worker(&mut world, fault);
-    world.pass(900);
-    assert_eq!(world.terminated.len(), size as usize + 2);
-    assert_eq!(world.instances(Group::Workers), size as usize);
-    assert_eq!(world.s.alarms()[0].kind.code(), "replacements_fail");
+    while world.terminated.len() < 3 {
+        world.pass(1);
+    }
+    world.pass(BACKOFF_S - 5);
+    assert_eq!((world.terminated.len(), world.instances(Group::Workers)), (3, size as usize));
+    assert_eq!(world.list_alarms()[0], "replacements_fail");
+
+    // Each pause is twice as long, and the alarm lasts through the attempts.
+    for (attempts, pause_s) in [(4, 2 * BACKOFF_S), (5, 4 * BACKOFF_S)] {
+        world.pass_checking(pause_s, |world| {
+            assert!(world.list_alarms().contains(&"replacements_fail"));
+        });
+        assert_eq!(world.terminated.len(), attempts);
+    }
 
     world.image_fault = None;
     world.resize(Group::Workers, "repaired");
@@ -200,22 +172,26 @@ table! { check_bad_image:
     a_sound_old_worker_does_not_hide_a_bad_image => (2, Fault::Tasks("fails")),
 }
 
-fn check_series((symptom, sound_s, tasks, replaced): (&'static str, u64, u64, usize)) {
+#[test]
+fn replacements_that_work_for_two_minutes_never_reach_the_limit() {
     let mut world = pin_workers(1);
-    for _ in 0..24 {
-        break_newest_worker(&mut world, Fault::Tasks(symptom));
-        world.pass(BOOT_S + sound_s / 2);
-        world.tasks_done += tasks;
-        world.pass(sound_s / 2);
+    for _ in 0..8 {
+        break_newest_worker(&mut world, Fault::Tasks("fails"));
+        world.pass(REPLACE_S + REPAIRED_AFTER_S);
     }
-    assert_eq!(world.terminated.len(), replaced);
+    assert_eq!(world.terminated.len(), 8);
 }
 
-table! { check_series:
-    replacements_that_work_for_a_minute_never_reach_the_limit => ("fails", 60, 1, 24),
-    replacements_that_finish_no_task_reach_the_limit => ("fails", 60, 0, 3),
-    replacements_that_fail_their_first_tasks_reach_the_limit => ("fails", 30, 1, 3),
-    a_hang_takes_longer_to_show => ("hangs", 90, 1, 3),
+#[test]
+fn a_new_leader_keeps_backing_off() {
+    let mut world = pin_workers(1);
+    world.image_fault = Some(CRASHES);
+    break_newest_worker(&mut world, CRASHES);
+    for _ in 0..10 {
+        world.pass(REPLACE_S);
+        world.change_leader();
+    }
+    assert_eq!(world.terminated.len(), 3);
 }
 
 #[test]
@@ -236,75 +212,48 @@ fn a_good_image_ends_a_repair_whose_replacement_is_faulty_too() {
     let mut world = pin_workers(1);
     world.image_fault = Some(Fault::Crashes("kubelet"));
     break_nodes(&mut world, Group::Core, 1, Fault::Crashes("kubelet"));
-    world.pass(CORE_GRACE_S + 2 * REPLACE_S);
+    world.pass(5 * (CORE_GRACE_S + REPLACE_S));
     assert_eq!(world.instances(Group::Core), 4);
+    assert!(world.list_alarms().contains(&"replacements_fail"));
 
     world.image_fault = None;
     world.resize(Group::Core, "repaired");
-    world.pass(2 * CORE_GRACE_S);
+    world.pass_with_quorums(CORE_GRACE_S + 5 * REPLACE_S);
     assert_eq!(world.instances(Group::Core), 3);
-    assert_eq!(list_reasons(&world), [""; 0]);
+    assert_eq!(world.list_reasons(), [""; 0]);
 }
 
 fn check_core((fault, broken, replaced): (Fault, usize, usize)) {
     let mut world = pin_workers(1);
     let volume = world.s.slot("kafka-1").volume.clone();
     let nodes = break_nodes(&mut world, Group::Core, broken, fault);
-    world.pass(CORE_GRACE_S);
-    assert_eq!(world.launched.len(), 3 + 1);
-
-    world.pass_checking(4 * REPLACE_S, |world| assert!(world.instances(Group::Core) <= 4));
+    world.pass(4 * REPLACE_S);
     assert_eq!(world.terminated, nodes[..replaced]);
     assert_eq!(world.s.slot("kafka-1").volume, volume);
 }
 
 table! { check_core:
     a_crashing_broker_that_cannot_move_gets_a_new_node => (Fault::Crashes("kafka"), 1, 1),
-    two_crashing_brokers_keep_their_nodes => (Fault::Crashes("kafka"), 2, 0),
+    two_crashing_brokers_get_new_nodes => (Fault::Crashes("kafka"), 2, 2),
     a_crashing_per_node_role_replaces_core_nodes => (Fault::Crashes("kubelet"), 2, 2),
     a_role_that_crashes_on_all_core_nodes_replaces_none => (Fault::Crashes("kubelet"), 3, 0),
     the_driver_cannot_blame_a_core_node => (Fault::Tasks("fails"), 1, 0),
 }
 
 #[test]
-fn a_faulty_node_goes_first_if_a_drain_waits_for_its_broker() {
+fn a_drain_that_waits_for_a_crashing_broker_does_not_hold_up_its_repair() {
     let mut world = pin_workers(1);
     let leaving = world.s.holder("kafka-1");
     let faulty = world.s.holder("kafka-2");
-    let list_volumes = |world: &World| -> Vec<_> {
-        world.s.state.slots.values().filter_map(|slot| slot.volume.clone()).collect()
-    };
-    let volumes = list_volumes(&world);
+    let volumes = world.list_volumes();
 
     world.s.ok(Command::NodeLeaves { node: leaving.clone(), why: Leave::Maintenance });
     world.faults.insert(faulty.clone(), Fault::Crashes("kafka"));
-    world.pass(CORE_GRACE_S);
-    assert_eq!(world.terminated, []);
-
-    world.pass_checking(3 * REPLACE_S, |world| assert!(world.instances(Group::Core) <= 4));
-    assert_eq!(world.terminated, [faulty, leaving]);
-    assert_eq!(list_volumes(&world), volumes);
-    assert_eq!(list_reasons(&world), [""; 0]);
-}
-
-fn check_stop_without_target((max, other_broker, stops): (u32, Phase, bool)) {
-    let mut fixture = pin_workers(1).s;
-    fixture.state.spec.groups.get_mut(&Group::Core).expect("the group").max = max;
-    fixture.ok(Command::NodeLeaves { node: fixture.holder("kafka-1"), why: Leave::Maintenance });
-    fixture.join("i-spare", &fixture.zone_of("kafka-1").0);
-
-    let faulty = fixture.holder("kafka-2");
-    let servers = ["zookeeper-1", "zookeeper-2", "zookeeper-3"];
-    let server = servers.into_iter().find(|id| fixture.holder(id) == faulty).expect("a server");
-    fixture.ok(Command::NodeLeaves { node: faulty, why: Leave::Faulty(Symptom::CrashLoop) });
-    fixture.set_phase("kafka-3", other_broker);
-    assert_eq!(fixture.releases(server), stops);
-}
-
-table! { check_stop_without_target:
-    a_member_stops_so_that_its_next_node_can_launch => (3, Phase::Healthy, true),
-    a_member_waits_if_its_next_node_can_launch_anyway => (6, Phase::Healthy, false),
-    a_member_waits_if_another_slot_keeps_its_node => (3, Phase::Unhealthy, false),
+    world.pass_with_quorums(CORE_GRACE_S + 3 * REPLACE_S);
+    world.terminated.sort();
+    assert_eq!(world.terminated, [leaving, faulty]);
+    assert_eq!(world.list_volumes(), volumes);
+    assert_eq!(world.list_reasons(), [""; 0]);
 }
 
 #[test]
@@ -313,22 +262,13 @@ fn a_faulty_replacement_goes_before_the_node_that_waits_for_it() {
     let leaving = world.s.holder("kafka-1");
     world.s.ok(Command::NodeLeaves { node: leaving.clone(), why: Leave::Maintenance });
     world.image_fault = Some(Fault::Crashes("kubelet"));
-    world.pass(REPLACE_S);
-    let replacement = world.nodes(Group::Core).pop().expect("a node");
+    world.pass(BOOT_S / 2);
+    let replacement = world.launched.keys().last().expect("an instance").clone();
 
     world.image_fault = None;
-    world.pass(CORE_GRACE_S + 3 * REPLACE_S);
+    world.pass_with_quorums(CORE_GRACE_S + 3 * REPLACE_S);
     assert_eq!(world.terminated, [replacement, leaving]);
-    assert_eq!(list_reasons(&world), [""; 0]);
-}
-
-#[test]
-fn a_broker_that_crashes_on_its_new_node_too_gets_no_third() {
-    let mut world = pin_workers(1);
-    world.image_fault = Some(Fault::Crashes("kafka"));
-    let nodes = break_nodes(&mut world, Group::Core, 1, Fault::Crashes("kafka"));
-    world.pass(5 * CORE_GRACE_S);
-    assert_eq!(world.terminated, nodes);
+    assert_eq!(world.list_reasons(), [""; 0]);
 }
 
 #[test]

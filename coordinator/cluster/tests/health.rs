@@ -3,12 +3,12 @@ use crate::fixture::{Fixture, slot, spec};
 use vp_cluster::{
     Alarm, AlarmKind, CLUSTER, Generation, Group, ObservedPod, ObservedWorkload, Phase,
     alarms::{ALARM_DELAY_MS, record_unhealthy},
-    crash_loops::CRASH_LOOP_EXITS,
     failure_detector::Brake,
     groups::FIRST_START_ALARM_DELAY_MS,
     health::{
         Coordinators, Health, LOW_DISK_BYTES, Service, evaluate_health, service, serving, tolerates,
     },
+    symptoms::CRASH_LOOP_EXITS,
 };
 
 const ALL: Coordinators = Coordinators { wanted: 3, reachable: 3 };
@@ -80,7 +80,16 @@ fn a_slot_that_was_reassigned_or_must_stop_is_not_healthy() {
         "the report is of the old generation"
     );
     let role = "kafka".into();
-    let expected = Service { role, wanted: 3, placed: 3, healthy: 2, tolerates: 0, serving: true };
+    let expected = Service {
+        role,
+        wanted: 3,
+        placed: 3,
+        healthy: 2,
+        unknown: 0,
+        tolerates: 0,
+        serving: true,
+        may_serve: true,
+    };
     assert_eq!(service(&s.state, &s.obs, &"kafka".into()), Some(expected));
 }
 
@@ -91,7 +100,8 @@ fn the_reasons_name_nodes_that_are_not_ready_and_the_brake() {
     s.lose("i-2");
     s.fence("i-4");
     let (health, reasons) = evaluate_health(&s.state, &s.obs, ALL, &Brake::Off);
-    assert_eq!((health, reasons.len()), (Health::Degraded, 3), "{reasons:?}");
+    let about_nodes = reasons.iter().filter(|reason| reason.starts_with("node "));
+    assert_eq!((health, about_nodes.count()), (Health::NoTolerance, 3), "{reasons:?}");
     let s = Fixture::healthy();
     let brake = Brake::On { group: Group::Core, silent: 3, of: 5, zones: Vec::new() };
     let (health, reasons) = evaluate_health(&s.state, &s.obs, ALL, &brake);
@@ -182,7 +192,7 @@ fn a_problem_that_a_slot_reports_is_an_alarm_and_the_cluster_is_degraded() {
 
 /// The alarms after this time.
 fn alarms_after(s: &mut Fixture, ms: u64) -> Vec<Alarm> {
-    s.obs.now_ms += ms;
+    s.wait(ms);
     let mut since_ms = s.obs.unhealthy_since_ms.clone();
     record_unhealthy(&s.state, &s.obs, &mut since_ms);
     s.obs.unhealthy_since_ms = since_ms;

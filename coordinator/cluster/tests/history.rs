@@ -2,7 +2,7 @@
 
 use serde_json::json;
 use vp_cluster::history::{DAY_MS, History, MINUTE_MS, Recorder, Sample};
-use vp_cluster::{AfterHang, Command, End, EventKind, Group};
+use vp_cluster::{Command, End, EventKind, Group};
 
 use crate::fixture::Fixture;
 use crate::fixture::world::{BOOT_S, IDLE_S, World, spec_with_groups};
@@ -33,7 +33,7 @@ fn each_failure_counts_once() {
     assert_eq!(count_failures(&mut recorder, &fixture), 2);
 
     let exits = EventKind::SlotExited { node: "i-3".into(), end: End::Unknown, skipped: 2 };
-    let hang = EventKind::SlotHung { node: "i-3".into(), then: AfterHang::Restart };
+    let hang = EventKind::SlotExited { node: "i-3".into(), end: End::Hung, skipped: 0 };
     for (event, total) in [(exits, 5), (hang, 6)] {
         fixture.ok(Command::RecordEvent { subject: "kafka-3".to_owned(), event });
         assert_eq!(count_failures(&mut recorder, &fixture), total);

@@ -103,7 +103,9 @@ table! { waits:
     shares_wait_for_an_offline_partition => |s| s.kafka().offline = 1,
     shares_wait_for_a_broker_that_is_to_move => |s| s.request_move("kafka-1", None, false),
     shares_wait_for_a_drain => |s| s.drain("i-9"),
-    shares_wait_for_a_node_that_leaves => |s| s.node_mut("i-9").leaving = Some(Leave::Resize),
+    shares_wait_for_a_node_that_leaves => |s| {
+        s.ok(Command::NodeLeaves { node: "i-9".into(), why: Leave::Maintenance });
+    },
     a_surplus_broker_gets_no_share => |s| s.scale("kafka", 3),
 }
 

@@ -76,7 +76,7 @@ fn rule_2_a_disk_that_exists_is_given_up_only_if_its_broker_is_in_no_in_sync_set
     unreachable.apply_plan();
     for (mut s, id, broker) in [(requested, "kafka-1", 1), (unreachable, "kafka-3", 3)] {
         s.obs.waiting_for_disk_since_ms.insert(slot(id), s.obs.now_ms);
-        s.obs.now_ms += 600_000;
+        s.wait(600_000);
         s.kafka().in_sync.insert(broker);
         assert_eq!(assigned(&s, id), None, "it may have the only copy");
         s.assert_gate(&format!("BrokerInSync {{ broker: {broker}, remaining_ms: None }}"));
@@ -90,9 +90,9 @@ fn rule_2_a_disk_that_exists_is_given_up_only_if_its_broker_is_in_no_in_sync_set
 /// Broker 1 has lost its disk. Broker 1001 has replaced it and is healthy.
 fn replaced() -> Fixture {
     let mut s = in_sync_without_disk();
-    s.obs.now_ms += 59_999;
+    s.wait(59_999);
     assert_eq!(assigned(&s, "kafka-1"), None);
-    s.obs.now_ms += 1;
+    s.wait(1);
     s.apply_plan();
     s.set_phase("kafka-1", Phase::Healthy);
     s

@@ -197,7 +197,7 @@ fn a_member_without_data_moves_to_a_zone_with_two_members_fewer() {
     assert_eq!(s.plan(), []);
     let s = uneven(true);
     assert_eq!(s.plan(), [], "it has data");
-    s.assert_gate("ZonesUneven { zone: Zone(\"c\"), has_data: true }");
+    s.assert_gate("zone: Zone(\"c\"), has_data: true }");
 }
 
 #[test]

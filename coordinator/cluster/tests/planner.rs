@@ -42,9 +42,9 @@ fn a_slot_waits_for_a_node_in_the_zone_of_its_volume_and_then_gives_up_the_volum
     s.apply_plan();
     s.obs.waiting_for_disk_since_ms.insert(slot("zookeeper-1"), s.obs.now_ms);
     let abandon = Action::AbandonVolume { slot: slot("zookeeper-1") };
-    s.obs.now_ms += 59_999;
+    s.wait(59_999);
     assert!(!s.plan().contains(&abandon));
-    s.obs.now_ms += 1;
+    s.wait(1);
     assert!(s.plan().contains(&abandon));
     s.set_phase("zookeeper-2", Phase::Unhealthy);
     assert!(!s.plan().contains(&abandon), "the quorum may need the data");

@@ -1,9 +1,11 @@
 //! Members that cannot load their data, and the volumes that they leave behind.
 use crate::fixture::{Fixture, role, slot, spec};
 use vp_cluster::{
-    Action, AlarmKind, Command, Fencing, Membership, NodeId, ObservedPartition, Phase,
+    Action, AlarmKind, Command, Failure, Fencing, Generation, Membership, NodeId,
+    ObservedPartition, Phase, Symptom,
     ensembles::zookeeper_reset::{self, ResetRefusal},
     planner::{VolumeUse, classify_volume},
+    symptoms::DEADLINE_MS,
 };
 
 /// Three nodes without a spare one, on which this member is damaged.
@@ -88,12 +90,54 @@ table! { blocks:
     ),
     the_ensemble_must_answer => ("zookeeper-1", |s| s.obs.zookeeper = None, "EnsembleUnreadable"),
     the_partitions_must_be_known => ("kafka-1", |s| s.obs.kafka = None, "KafkaUnreadable"),
-    the_session_of_the_broker_must_end =>
-        ("kafka-1", |s| s.kafka().registered.extend([(1, "a".into())]), "BrokerSessionActive"),
     the_only_in_sync_replica_stays => ("kafka-1", |s| set_in_sync(s, &[1]), "PartitionNotCopied"),
     the_broker_must_be_out_of_sync =>
         ("kafka-1", |s| set_in_sync(s, &[1, 2, 3]), "PartitionNotCopied"),
     no_other_replica_may_lag => ("kafka-1", |s| set_in_sync(s, &[2]), "PartitionNotCopied"),
+}
+
+#[test]
+fn the_session_of_a_broker_must_end_before_its_release_and_before_it_loses_its_volume() {
+    let mut s = with_damaged("kafka-1");
+    let mut released = s.clone();
+    released.apply_plan();
+    released.stop("kafka-1");
+
+    for s in [&mut s, &mut released] {
+        s.kafka().registered.insert(1, "a".into());
+        assert_eq!(s.plan(), []);
+        s.assert_gate("BrokerSessionActive");
+    }
+    released.kafka().registered.clear();
+    assert!(released.plan().contains(&Action::AbandonVolume { slot: slot("kafka-1") }));
+}
+
+#[test]
+fn a_broker_that_runs_on_its_second_node_is_stopped_before_it_must_be_out_of_sync() {
+    for (in_sync_after_stop, is_rebuilt) in [(&[2, 3][..], true), (&[1], false)] {
+        let mut s = with_damaged("kafka-1");
+        s.set_phase("kafka-1", Phase::Unhealthy);
+        s.kafka().registered.insert(1, "at-i-1".into());
+        set_in_sync(&mut s, &[1, 2, 3]);
+
+        let failure = |node: NodeId| Failure {
+            node,
+            generation: Generation(1),
+            symptom: Symptom::Unhealthy,
+            unix_ms: 0,
+        };
+        s.slot_mut("kafka-1").failures =
+            vec![failure("i-old".into()), failure(s.holder("kafka-1"))];
+        s.record_faults();
+        s.wait(DEADLINE_MS);
+        s.record_faults();
+        assert_eq!(s.apply_plan(), [Action::Rebuild { slot: slot("kafka-1") }]);
+
+        s.kafka().registered.clear();
+        set_in_sync(&mut s, in_sync_after_stop);
+        s.stop_and_plan("kafka-1");
+        assert_eq!(s.slot("kafka-1").volume.is_none(), is_rebuilt);
+    }
 }
 
 fn changes_nothing(change: fn(&mut Fixture)) {

@@ -3,7 +3,7 @@
 
 use vp_cluster::{
     Command, EventKind, Group, InstanceLifecycle, Leave, Lifecycle, NodeId, Notice, Phase,
-    ResizeStatus,
+    Replacement, ReplacementPhase, ResizeStatus,
     failure_detector::{Brake, detect_failures, expired_after_ms},
     groups,
     health::{Coordinators, Health, evaluate_health},
@@ -70,7 +70,7 @@ fn a_node_is_booting_only_during_its_first_start() {
         w.s.set_phase("worker-1", phase);
         w.s.slot_mut("worker-1").initialized = has_served;
         w.s.obs.unhealthy_since_ms.insert(slot("worker-1"), w.s.obs.now_ms);
-        w.s.obs.now_ms += waited_ms;
+        w.s.wait(waited_ms);
 
         let reports = groups::report(&w.s.state, &w.s.obs);
         let workers = reports.iter().find(|report| report.group == Group::Workers).unwrap();
@@ -207,9 +207,11 @@ fn scenario_8_no_second_member_stops_while_a_moved_one_is_unhealthy() {
     let first = w.s.state.held_by(&old[0]).find(|(id, _)| id.role.0 == "zookeeper");
     w.fails_on = Some((first.expect("a member").0.clone(), "large"));
     w.resize(Group::Core, "large");
-    w.pass(4 * TIMEOUT_S);
-    assert_eq!(w.terminated, old[..1]);
+    w.pass(BOOT_S + 2 * LEAVE_S);
     assert!(w.gates().contains("is not healthy, so no further node is replaced"));
+    w.pass_with_quorums(4 * TIMEOUT_S);
+    assert_eq!(w.nodes(Group::Core)[..2], old[1..]);
+    assert!(matches!(resize_status(&w, Group::Core), ResizeStatus::Halted(_)));
     assert!(w.s.alarms().iter().any(|alarm| alarm.subject == "core"));
     w.resize(Group::Core, "small");
     w.pass(BOOT_S + 3 * LEAVE_S);
@@ -245,7 +247,7 @@ fn all_busy_workers_with_spot_notices_are_replaced_in_advance_at_the_maximum() {
         w.s.observed_node(&id.0).notice = Some(Notice::Spot);
         w.busy.insert(id);
     }
-    w.pass_checking(BOOT_S + LEAVE_S, |w| assert!(w.instances(Group::Workers) <= max + 1));
+    w.pass_checking(BOOT_S + LEAVE_S, |w| assert!(w.instances(Group::Workers) <= 2 * max));
     assert_eq!(w.s.state.staying(Group::Workers, None).len(), max);
     assert_eq!(w.terminated, []);
 
@@ -387,7 +389,8 @@ fn a_member_stops_for_another_zone_only_if_a_healthy_peer_needs_the_node_of_its_
 
         let holder = s.holder("kafka-1");
         s.drain(&holder.0);
-        s.node_mut(&holder.0).leaving = Some(why);
+        let phase = ReplacementPhase::Draining;
+        s.node_mut(&holder.0).leaving = Some(Replacement { why, phase, deadline_unix_ms: 0 });
         assert_eq!(s.releases("kafka-1"), stops, "{why:?}, {shares_zone}, {peer:?}");
     }
 }
@@ -445,7 +448,7 @@ fn maintenance_waits_for_the_replacement_and_a_lifecycle_hook_for_the_drain() {
     w.s.observed_node(&first.0).notice = Some(Notice::Maintenance);
     w.pass(BOOT_S - 1);
     let node = w.s.node_mut(&first.0);
-    assert_eq!((node.leaving, node.lifecycle), (Some(Leave::Maintenance), Lifecycle::Ready));
+    assert_eq!((node.why_leaving(), node.lifecycle), (Some(Leave::Maintenance), Lifecycle::Ready));
     w.pass(LEAVE_S);
     assert_eq!(w.terminated, [first]);
 
@@ -555,16 +558,10 @@ fn commands_of_a_leader_with_an_old_state_remove_no_further_node() {
     w.s.refuses(leaves(&second, Leave::ScaleIn), "NodeStays");
     w.resize(Group::Workers, "large");
     w.s.refuses(leaves(&second, Leave::Resize), "NodeStays");
+    w.s.ok(Command::AdvanceReplacement {
+        node: first.clone(),
+        phase: ReplacementPhase::Terminating,
+    });
     w.s.refuses(Command::SetDraining { node: first, draining: false }, "NodeLeaves");
     w.s.refuses(Command::SetSpec { spec: spec_with_groups(1) }, "BadSpec(GroupChanged");
-}
-
-#[test]
-fn the_zones_share_one_extra_instance() {
-    let mut w = World::new(spec_with_groups(1));
-    for id in w.nodes(Group::Core) {
-        w.s.observed_node(&id.0).notice = Some(Notice::Spot);
-    }
-    w.pass(2);
-    assert_eq!(w.instances(Group::Core), 3 + 1);
 }

@@ -90,7 +90,10 @@ fn the_history_has_an_accepted_command_of_each_kind() {
     for kind in kinds.concat() {
         // No binary supports a newer version than the one in force.
         let is_possible = kind != "raise_apply_version";
-        assert!(!is_possible || text.contains(&format!("\"{kind}\":{{")), "{kind}");
+        let is_listed = [format!("\"{kind}\":{{"), format!(",\"{kind}\",")]
+            .iter()
+            .any(|form| text.contains(form));
+        assert!(!is_possible || is_listed, "{kind}");
     }
 }
 

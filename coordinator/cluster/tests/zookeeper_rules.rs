@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use crate::fixture::{Fixture, slot, spec, spec_with};
 use vp_cluster::{
     Action, Alarm, AlarmKind, Command, GateReason, Phase, RoleName,
+    alarms::record_unhealthy,
     ensembles::{
         start_gates,
         zookeeper::{self, JoinMode, Reconfig},
@@ -177,9 +178,10 @@ fn rule_3_a_voter_that_moved_is_listed_with_its_new_address() {
     let mut draining = s.clone();
     lost.lose("i-4");
     draining.drain("i-4");
+    assert!(next(&draining).is_some(), "it may have no other node to go to");
     s.set_phase("zookeeper-1", Phase::Unhealthy);
     s.set_phase("zookeeper-3", Phase::Unhealthy);
-    assert_eq!([lost, draining, s].map(|s| next(&s)), [None, None, None]);
+    assert_eq!([lost, s].map(|s| next(&s)), [None, None]);
 }
 
 #[test]
@@ -286,6 +288,29 @@ fn rule_8_a_voter_that_moved_replaces_the_list_only_if_no_majority_is_where_it_w
     let expected = (JoinMode::MemberWithoutQuorum, vec![1, 2, 3], vec![]);
     assert_eq!(start(&s, "zookeeper-1"), Some(expected));
     assert!(START.contains("{% if params.join == \"member-without-quorum\" %}"));
+}
+
+#[test]
+fn rule_8_a_voter_that_moved_replaces_the_list_if_those_that_stayed_elect_no_leader_in_time() {
+    for stayer in [Phase::Backoff, Phase::Unhealthy] {
+        let mut s = Fixture::healthy();
+        s.obs.zookeeper = None;
+        let ensemble = s.state.ensembles.get_mut(&zookeeper()).expect("bootstrapped");
+        ensemble.addresses.insert(1, "at-i-99".into());
+        s.set_phase("zookeeper-1", Phase::Waiting);
+        s.set_phase("zookeeper-2", stayer);
+        s.set_phase("zookeeper-3", Phase::Unhealthy);
+        let before = s.obs.clone();
+        record_unhealthy(&s.state, &before, &mut s.obs.unhealthy_since_ms);
+
+        s.wait(zookeeper::ELECTION_DEADLINE_MS - 1);
+        assert_eq!(start(&s, "zookeeper-1"), None);
+        s.wait(1);
+        assert_eq!(start(&s, "zookeeper-1").expect("a list").0, JoinMode::MemberWithoutQuorum);
+
+        s.silence([4, 5]);
+        assert_eq!(start(&s, "zookeeper-1"), None, "the unknown members may be a quorum");
+    }
 }
 
 #[test]

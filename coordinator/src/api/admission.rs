@@ -34,6 +34,8 @@ const OPERATORS: &[(&str, Rank)] = &[
     ("Resize", Rank::Admin),
     ("FinalizeUpgrade", Rank::Admin),
     ("Apply", Rank::Admin),
+    ("PauseRepairs", Rank::Operator),
+    ("ResumeRepairs", Rank::Operator),
     ("ReleaseBrake", Rank::Operator),
     ("ConfirmTerminated", Rank::Admin),
     ("SaveSnapshot", Rank::Admin),
@@ -208,7 +210,7 @@ mod tests {
         let table = [
             least(Rank::Viewer, &["Status", "Plan", "Explain", "Events", "ShowBrake"]),
             least(Rank::Viewer, &["ExplainGroup", "ListVolumes"]),
-            least(Rank::Operator, &["ScaleGroup"]),
+            least(Rank::Operator, &["ScaleGroup", "PauseRepairs", "ResumeRepairs"]),
             least(Rank::Admin, &["Resize", "FinalizeUpgrade", "DeleteVolume"]),
             least(
                 Rank::Operator,

@@ -172,7 +172,7 @@ fn find_session(state: &ClusterState, id: &NodeId, hello: &v1::Hello) -> Option<
 fn is_terminating(leader: &Leader, group: &str, id: &NodeId) -> bool {
     let obs = leader.observations();
     // The call that terminates such an instance may be on its way to AWS.
-    if groups::is_obsolete(&leader.state(), &obs, id) {
+    if groups::is_given_up(&leader.state(), &obs, id) {
         return true;
     }
 
@@ -409,9 +409,6 @@ fn clip(text: &str, characters: usize) -> String {
 /// Truncates the texts of a report, because they are stored, shown and compared.
 fn truncate_report(mut report: v1::SlotObservation) -> v1::SlotObservation {
     report.message = clip(&report.message, limits::TEXT_CHARACTERS);
-    if let Some(hang) = &mut report.hang {
-        hang.log = clip(&hang.log, limits::TEXT_CHARACTERS);
-    }
     if let Some(exit) = &mut report.last_exit {
         let lines = exit.log.lines().take(limits::EXIT_LOG_LINES);
         let lines: Vec<_> = lines.map(|line| clip(line, limits::TEXT_CHARACTERS)).collect();

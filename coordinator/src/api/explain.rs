@@ -27,20 +27,21 @@ pub fn describe_slot(
         }
         None => lines.push(format!("{id} has no holder.")),
     }
-    for (node, hangs) in &slot.hangs {
+    for failure in &slot.failures {
         lines.push(format!(
-            "Its process on {node} stopped responding and was killed, {} times.",
-            hangs.count
+            "It has failed on {}: {}.",
+            failure.node,
+            failure.symptom.describe_slot()
         ));
     }
     if let Some(requested) = &slot.requested_move {
         let to =
             requested.to.as_ref().map_or("the best node available".to_owned(), ToString::to_string);
-        lines.push(format!("An operator requested its move from {}, to {to}.", requested.from));
+        lines.push(format!("An operator requested its move to {to}."));
     }
     if slot.rebuilds > 0 {
         lines.push(format!(
-            "Rebuilds after damage to its data: {}. 'vpctl volumes list' shows what was kept.",
+            "Rebuilds from the other members: {}. 'vpctl volumes list' shows what was kept.",
             slot.rebuilds
         ));
     }

@@ -59,11 +59,16 @@ pub fn check_name_lengths(command: &Command) -> Result<(), Status> {
     }
 }
 
-pub fn drain(request: v1::DrainRequest) -> Result<Mutation, Status> {
+pub fn drain(state: &ClusterState, request: v1::DrainRequest) -> Result<Mutation, Status> {
     let v1::DrainRequest { instance_id, undo, request_id } = request;
     let node = NodeId(instance_id);
-    let note = if undo {
+    let is_leaving = state.nodes.get(&node).is_some_and(|record| record.leaving.is_some());
+    let note = if undo && is_leaving {
+        format!("{node} stays, and vp leaves it alone until you drain it or resize its group")
+    } else if undo {
         format!("{node} can get slots again")
+    } else if state.repair_pause.is_some() {
+        format!("{node} gets no new slots, and is drained after 'vpctl repair resume'")
     } else {
         format!("draining {node}: its slots move one by one; see 'vpctl plan'")
     };
@@ -76,9 +81,15 @@ pub fn cordon(request: v1::CordonRequest) -> Result<Mutation, Status> {
     let note = if undo {
         format!("{node} can get slots again")
     } else {
-        format!("{node} is cordoned: it keeps its slots and gets no new ones")
+        format!("{node} is cordoned: it keeps its slots, gets no new ones, and is not replaced")
     };
     Ok(Mutation::new(request_id, Command::SetCordoned { node, cordoned: !undo }, note))
+}
+
+pub fn pause_repairs(request: v1::PauseRepairsRequest, by: &str) -> Result<Mutation, Status> {
+    let command = Command::PauseRepairs { by: sanitize_operator(by)?, seconds: request.seconds };
+    let note = "repairs, drains and resizes are paused; lost nodes are still recovered".to_owned();
+    Ok(Mutation::new(request.request_id, command, note))
 }
 
 pub fn slot_id(slot: Option<v1::SlotRef>) -> Result<SlotId, Status> {
@@ -208,19 +219,24 @@ mod tests {
     #[test]
     fn a_name_too_long_for_anything_is_refused_before_the_log_keeps_it() {
         let long = "x".repeat(MAX_NAME_BYTES + 1);
-        let drained =
-            drain(v1::DrainRequest { instance_id: long.clone(), ..v1::DrainRequest::default() })
-                .unwrap();
+        let drained = drain(
+            &ClusterState::default(),
+            v1::DrainRequest { instance_id: long.clone(), ..v1::DrainRequest::default() },
+        )
+        .unwrap();
         let scaled = scale(v1::ScaleRequest { role: long, ..v1::ScaleRequest::default() }).unwrap();
         for mutation in [drained, scaled] {
             assert!(check_name_lengths(&mutation.command).is_err(), "{:?}", mutation.command);
         }
         assert!(
             check_name_lengths(
-                &drain(v1::DrainRequest {
-                    instance_id: "i-1".to_owned(),
-                    ..v1::DrainRequest::default()
-                })
+                &drain(
+                    &ClusterState::default(),
+                    v1::DrainRequest {
+                        instance_id: "i-1".to_owned(),
+                        ..v1::DrainRequest::default()
+                    }
+                )
                 .unwrap()
                 .command
             )

@@ -22,7 +22,7 @@ use super::{
     Reply, audit, explain, group,
     mutations::{self, Mutation},
     not_done, rejected, scaling, status, volumes,
-    wire::{respond, wire_event, wire_gate},
+    wire::{respond, wire_event, wire_gate, wire_replacements},
 };
 use crate::{
     controllers::snapshots::take_snapshot,
@@ -71,6 +71,7 @@ impl Operators for OperatorsApi {
         Ok(respond(&PlanReport {
             revision: plan.based_on.0,
             actions: plan.actions.iter().map(ToString::to_string).chain(calls).collect(),
+            replacements: wire_replacements(&state),
             gates: gates.iter().map(wire_gate).collect(),
         }))
     }
@@ -83,10 +84,11 @@ impl Operators for OperatorsApi {
         let mut gates = self.report.borrow().gates.clone();
         gates.retain(|gate| gate.subject == name);
         let history = state.events.iter().filter(|event| event.subject == name);
-        let view = status::describe_slot(&self.leader, &state, &id, slot);
+        let obs = self.leader.observations();
+        let view = status::describe_slot(&self.leader, &state, &obs, &id, slot);
         Ok(respond(&Explanation {
             sentences: explain::describe_slot(&state, &id, slot, &view, &gates),
-            last_exit: explain::last_exit(&self.leader.observations(), &id, slot),
+            last_exit: explain::last_exit(&obs, &id, slot),
             slot: Some(view),
             gates: gates.iter().map(wire_gate).collect(),
             history: history.map(|event| wire_event(event)).collect(),
@@ -142,7 +144,7 @@ impl Operators for OperatorsApi {
 
     async fn drain(&self, request: Request<v1::DrainRequest>) -> Reply<v1::Accepted> {
         audit::note_arguments(&request);
-        self.mutate(mutations::drain(request.into_inner())).await
+        self.mutate(mutations::drain(&self.leader.state(), request.into_inner())).await
     }
 
     async fn cordon(&self, request: Request<v1::CordonRequest>) -> Reply<v1::Accepted> {
@@ -201,6 +203,24 @@ impl Operators for OperatorsApi {
 
         let command = Command::RaiseApplyVersion { to };
         self.mutate(Ok(Mutation { request: None, command, note })).await
+    }
+
+    async fn pause_repairs(
+        &self,
+        request: Request<v1::PauseRepairsRequest>,
+    ) -> Reply<v1::Accepted> {
+        audit::note_arguments(&request);
+        let by = requested_by(&request, "");
+        self.mutate(mutations::pause_repairs(request.into_inner(), &by)).await
+    }
+
+    async fn resume_repairs(
+        &self,
+        request: Request<v1::ResumeRepairsRequest>,
+    ) -> Reply<v1::Accepted> {
+        let note = "repairs, drains and resizes continue".to_owned();
+        let request_id = request.into_inner().request_id;
+        self.mutate(Ok(Mutation::new(request_id, Command::ResumeRepairs, note))).await
     }
 
     async fn show_brake(&self, _: Request<v1::ShowBrakeRequest>) -> Reply<v1::Json> {

@@ -5,7 +5,8 @@ use vp_cluster::{
     health::{self, Coordinators},
 };
 use vp_proto::status::{
-    ClusterStatus, CoordinatorStatus, Health, NodeStatus, PodStatus, ServiceStatus, SlotStatus,
+    ClusterStatus, CoordinatorStatus, Health, NodeStatus, PodStatus, RepairPause, ServiceStatus,
+    SlotStatus,
 };
 
 use super::{group, scaling, wire::wire_code};
@@ -47,7 +48,7 @@ pub fn describe_cluster(
     let mut nodes: Vec<NodeStatus> = nodes.collect();
     nodes.sort_by(|a, b| (&a.group, &a.zone).cmp(&(&b.group, &b.zone)));
 
-    let slots = state.slots.iter().map(|(id, slot)| describe_slot(leader, state, id, slot));
+    let slots = state.slots.iter().map(|(id, slot)| describe_slot(leader, state, &obs, id, slot));
     let moves = state.slots.iter().filter_map(|(id, slot)| match &slot.holder {
         Some(holder) => slot.releasing.then(|| format!("{id} is leaving {holder}")),
         None => Some(format!("{id} waits for a node")),
@@ -69,6 +70,10 @@ pub fn describe_cluster(
         pods,
         moves: moves.collect(),
         alarms: alarms.collect(),
+        repair_pause: state
+            .repair_pause
+            .as_ref()
+            .map(|pause| RepairPause { by: pause.by.clone(), until_unix_ms: pause.until_unix_ms }),
         answered_by: Some(u64::from(leader.settings.me.id)),
         age_ms: age_ms.unwrap_or(u64::MAX),
     }
@@ -90,10 +95,11 @@ fn describe_node(
         zone: node.zone.0.clone(),
         instance_type: node.instance_type.clone(),
         group: node.group.to_string(),
-        leaving: node.leaving.map(wire_code),
+        leaving: node.why_leaving().map(wire_code),
         lifecycle: wire_code(node.lifecycle),
         unhealthy,
         cordoned: node.cordoned,
+        kept: node.kept,
         session: node.session.0,
         silent_ms: view.has_session.then_some(view.silent_ms),
         cpu_used_permille: view.measures.map(|measures| measures.cpu_used_permille),
@@ -110,6 +116,7 @@ fn describe_node(
 pub fn describe_slot(
     leader: &Leader,
     state: &ClusterState,
+    obs: &Observations,
     id: &SlotId,
     slot: &Slot,
 ) -> SlotStatus {
@@ -117,6 +124,7 @@ pub fn describe_slot(
     let report = holder
         .and_then(|(node, _)| leader.sessions.report(node, id))
         .filter(|report| report.generation == slot.generation.0)
+        .filter(|_| obs.slot(id, slot.generation).is_some())
         .unwrap_or_default();
     SlotStatus {
         slot: id.to_string(),
@@ -145,6 +153,7 @@ fn describe_services(state: &ClusterState, obs: &Observations, leads: bool) -> V
             wanted: service.wanted,
             placed: service.placed,
             healthy: leads.then_some(service.healthy),
+            unknown: leads.then_some(service.unknown),
             tolerates: leads.then_some(service.tolerates),
             serving: leads.then_some(service.serving),
             fencing: role.map_or(Fencing::Disposable, |role| role.fencing).to_string(),
@@ -164,7 +173,7 @@ fn describe_pods(state: &ClusterState, obs: &Observations) -> Vec<PodStatus> {
             service: service.0.clone(),
             app: pod.app.clone(),
             instance: pod.node.as_ref().map(ToString::to_string),
-            healthy: health::is_pod_healthy(state, pod),
+            healthy: health::is_pod_healthy(state, obs, pod),
             message: pod.message.clone(),
         })
     });

@@ -3,7 +3,7 @@
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value, json};
 use tonic::Response;
-use vp_cluster::{Event, Gate};
+use vp_cluster::{ClusterState, Event, Gate};
 use vp_proto::{status, v1};
 
 pub fn respond(report: &impl Serialize) -> Response<v1::Json> {
@@ -28,6 +28,22 @@ pub fn wire_event(event: &Event) -> status::Event {
     let detail = event.kind.to_string();
     let revision = event.revision.0;
     status::Event { revision, unix_ms: event.unix_ms, kind, subject, fields, detail }
+}
+
+/// Lists the nodes that leave. One that is lost meanwhile is left to the failure detector.
+pub fn wire_replacements(state: &ClusterState) -> Vec<status::Replacement> {
+    let live_nodes = state.nodes.iter().filter(|(_, node)| node.is_live());
+    let replacements = live_nodes.filter_map(|(id, node)| {
+        let replacement = node.leaving?;
+        Some(status::Replacement {
+            instance: id.0.clone(),
+            reason: wire_code(replacement.why),
+            detail: replacement.why.to_string(),
+            phase: wire_code(replacement.phase),
+            deadline_unix_ms: replacement.deadline_unix_ms,
+        })
+    });
+    replacements.collect()
 }
 
 /// Returns the code of a tagged enum, and those of its fields that have a value.

@@ -1,7 +1,7 @@
 //! Reconciles the Auto Scaling groups with the cluster state: reads them and their launch
 //! templates, and makes the calls that [`groups::plan_calls`] decides. Every call is idempotent.
 
-use std::{cmp::Ordering, collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tracing::{info, warn};
 use vp_aws::{autoscaling::AutoScalingGroup, error::CloudError};
@@ -27,8 +27,6 @@ const FIRST_PAUSE_MS: u64 = 1000;
 const LONGEST_PAUSE_MS: u64 = 8000;
 /// More calls wait for the next round, so that the groups are described in between.
 const CALLS_PER_ROUND: usize = 32;
-/// AWS's answers are only eventually consistent, and we assume that they lag by less than this.
-const LONGEST_LAG_MS: u64 = 30_000;
 
 type Observed = BTreeMap<String, ObservedAutoScalingGroup>;
 
@@ -43,10 +41,6 @@ pub struct LoopState {
     described_ms: Option<u64>,
     /// Whether the latest attempt to describe the groups succeeded.
     is_current: bool,
-    /// Whether a group may have more instances than both its description and its capacity show.
-    may_miss_launches: bool,
-    /// When AWS first listed each core instance.
-    first_listed_ms: BTreeMap<NodeId, u64>,
     /// When each launch template was read.
     template_ms: BTreeMap<String, u64>,
     /// The number of vCPUs of each instance type that has been looked up.
@@ -75,29 +69,6 @@ impl LoopState {
     fn is_paused(&self, name: &str) -> bool {
         let failure = self.failures.get(name);
         failure.is_some_and(|failure| self.described_ms < Some(failure.at_ms + failure.pause_ms))
-    }
-
-    /// Notes new instances, and keeps those that a later description omits while they boot, because
-    /// it may be stale. Nothing else shows that they use the surge, so another zone would get it.
-    fn keep_booting_instances(
-        &mut self,
-        state: &ClusterState,
-        before: Option<&ObservedAutoScalingGroup>,
-        observation: &mut ObservedAutoScalingGroup,
-        now_ms: u64,
-    ) {
-        for id in observation.instances.keys() {
-            self.first_listed_ms.entry(id.clone()).or_insert(now_ms);
-        }
-
-        let Some(before) = before else { return };
-        for (id, instance) in before.active() {
-            let first_listed_ms = self.first_listed_ms.get(id);
-            let is_new = first_listed_ms.is_some_and(|first_ms| now_ms < first_ms + LONGEST_LAG_MS);
-            if is_new && !state.nodes.contains_key(id) {
-                observation.instances.entry(id.clone()).or_insert_with(|| instance.clone());
-            }
-        }
     }
 }
 
@@ -166,7 +137,6 @@ impl AutoScalingController {
         let before = self.leader.external.lock().observed.auto_scaling.clone();
         let described = self.track_error(self.region.describe_groups(&names).await);
         loop_state.is_current = described.is_ok();
-        loop_state.may_miss_launches = false;
 
         let mut observed = Observed::new();
         match described {
@@ -175,16 +145,6 @@ impl AutoScalingController {
                     let Some(place) = places.get(&description.name) else { continue };
                     let previous = before.get(&description.name);
                     let mut observation = translate(&description, place, previous);
-                    if observation.group == Group::Core {
-                        let now_ms = self.leader.sessions.now_ms();
-                        loop_state.keep_booting_instances(
-                            state,
-                            previous,
-                            &mut observation,
-                            now_ms,
-                        );
-                    }
-
                     let details = self
                         .add_details(state, &description.name, &mut observation, loop_state)
                         .await;
@@ -294,16 +254,7 @@ impl AutoScalingController {
             }
 
             let Some(call) = self.choose_next_call(loop_state) else { return };
-            let capacity_change = self.compare_capacity(&call);
-            if capacity_change.is_gt() && loop_state.may_miss_launches {
-                // The zones share one surge, and another zone may have used it since it was read.
-                loop_state.described_ms = None;
-                return;
-            }
-
             let result = self.track_error(self.call(&call).await);
-            let may_have_grown = capacity_change.is_gt() && result.is_err();
-            loop_state.may_miss_launches |= capacity_change.is_lt() || may_have_grown;
             match &result {
                 Ok(()) => {
                     info!(group = call.name(), %call, "Auto Scaling called");
@@ -327,14 +278,6 @@ impl AutoScalingController {
         }
     }
 
-    /// Compares the capacity that a group would have after the call with the one that it has.
-    fn compare_capacity(&self, call: &Call) -> Ordering {
-        let Call::SetCapacity { name, desired, .. } = call else { return Ordering::Equal };
-        let external = self.leader.external.lock();
-        let observation = external.observed.auto_scaling.get(name);
-        observation.map_or(Ordering::Equal, |observation| desired.cmp(&observation.desired))
-    }
-
     /// Chooses the next call, and forgets the failures of groups that no longer need one.
     fn choose_next_call(&self, loop_state: &mut LoopState) -> Option<Call> {
         let calls = groups::plan_calls(&self.leader.state(), &self.leader.observations());
@@ -352,9 +295,6 @@ impl AutoScalingController {
                 self.region.set_capacity(name, *desired, *max_size).await
             }
             Call::Terminate { instance, .. } => self.region.terminate_in_group(&instance.0).await,
-            Call::BeginTermination { instance, .. } => {
-                self.region.begin_termination(&instance.0).await
-            }
             Call::CompleteTermination { name, instance } => {
                 self.region.complete_termination(name, &instance.0).await
             }
@@ -414,11 +354,6 @@ fn record_effect(call: &Call, observation: &mut ObservedAutoScalingGroup) {
         Call::SetCapacity { desired, max_size, .. } => {
             observation.desired = *desired;
             observation.max_size = *max_size;
-        }
-        Call::BeginTermination { instance, .. } => {
-            if let Some(instance) = observation.instances.get_mut(instance) {
-                instance.lifecycle = InstanceLifecycle::TerminatingWait;
-            }
         }
         Call::Terminate { instance, .. } | Call::CompleteTermination { instance, .. } => {
             if let Some(instance) = observation.instances.get_mut(instance) {

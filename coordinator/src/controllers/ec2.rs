@@ -42,7 +42,7 @@ const TERMINATE_AGAIN_MS: u64 = 5000;
 /// A volume that EC2 has not listed as usable for this time is lost. EC2's answers are only
 /// eventually consistent, so a new volume can be missing for seconds.
 const UNLISTED_MS: u64 = 300_000;
-/// A volume in the state `error` is lost sooner, before its node is blamed for the role's crashes.
+/// A volume in the state `error` is lost sooner, because EBS cannot recover its data.
 const FAILED_MS: u64 = 60_000;
 
 pub struct Ec2Controller {
@@ -222,6 +222,7 @@ impl Ec2Controller {
                     let observed = match (volume.attached_to, volume.state) {
                         (_, VolumeState::Deleted | VolumeState::Deleting) => ObservedVolume::Gone,
                         (_, VolumeState::Error) if has_lasted => ObservedVolume::Gone,
+                        (_, VolumeState::Error) => ObservedVolume::Failing,
                         (Some(instance), _) if volume.settled => {
                             ObservedVolume::AttachedTo(NodeId(instance))
                         }

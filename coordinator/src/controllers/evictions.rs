@@ -17,8 +17,10 @@ const CORDONED: &str = "vp/cordoned";
 pub async fn reconcile(client: &Client, state: &ClusterState, nodes: &[Node]) -> kube::Result<()> {
     for node in nodes {
         let name = node.name_any();
-        match state.nodes.get(&NodeId::from(name.as_str())).map(|node| node.lifecycle) {
-            Some(Lifecycle::Draining) => {
+        let record = state.nodes.get(&NodeId::from(name.as_str()));
+        let is_paused = record.is_some_and(|record| state.is_paused_for(record));
+        match record.map(|record| record.lifecycle) {
+            Some(Lifecycle::Draining) if !is_paused => {
                 if node.spec.as_ref().and_then(|spec| spec.unschedulable) != Some(true) {
                     set_cordoned(client, &name, true).await?;
                 }

@@ -186,7 +186,7 @@ pub async fn client(settings: Kubeconfig) -> anyhow::Result<Client> {
 /// but does not answer.
 fn healthy_servers(state: &ClusterState, obs: &Observations) -> Vec<String> {
     let role = API_SERVER.into();
-    let healthy = state.slots_of(&role).filter(|(id, slot)| is_healthy(obs, id, slot));
+    let healthy = state.slots_of(&role).filter(|(id, slot)| is_healthy(state, obs, id, slot));
     let mut addresses: Vec<String> =
         healthy.filter_map(|(_, slot)| Some(state.holder(slot)?.1.address.clone())).collect();
     addresses.sort();

@@ -29,8 +29,6 @@ pub trait Region: Send + Sync + 'static {
     async fn set_capacity(&self, group: &str, desired: u32, max: u32) -> Result<(), CloudError>;
     /// Protects instances from scale-in.
     async fn protect(&self, group: &str, instances: &[String]) -> Result<(), CloudError>;
-    /// Starts a termination that waits for the lifecycle hook. The desired capacity stays.
-    async fn begin_termination(&self, instance: &str) -> Result<(), CloudError>;
     /// Lets a termination continue that waits for the lifecycle hook.
     async fn complete_termination(&self, group: &str, instance: &str) -> Result<(), CloudError>;
     /// Returns what an Auto Scaling group launches. Its launch template has the same name.
@@ -112,10 +110,6 @@ impl Region for Aws {
 
     async fn protect(&self, group: &str, instances: &[String]) -> Result<(), CloudError> {
         self.groups.protect(group, instances).await
-    }
-
-    async fn begin_termination(&self, instance: &str) -> Result<(), CloudError> {
-        self.groups.terminate_in_group(instance).await
     }
 
     async fn complete_termination(&self, group: &str, instance: &str) -> Result<(), CloudError> {

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tracing::warn;
 use vp_aws::s3::ObjectStore;
 use vp_cluster::{
-    Alarm, ClusterState, Event, ExternalText, Group, NodeId, Observations, Phase,
+    Alarm, ClusterState, Event, ExternalText, Group, NodeId, Observations,
     alarms::S3Probes,
     groups::{self, GroupReport},
     health::{self, Coordinators},
@@ -150,12 +150,12 @@ fn describe_nodes(state: &ClusterState, obs: &Observations) -> Vec<NodeStatus> {
     let mut slots: BTreeMap<&NodeId, Vec<SlotStatus>> = BTreeMap::new();
     for (id, slot) in &state.slots {
         let Some(holder) = &slot.holder else { continue };
-        let healthy = obs.phase(id, slot.generation) == Phase::Healthy;
+        let healthy = health::is_healthy(state, obs, id, slot);
         slots.entry(holder).or_default().push(SlotStatus { name: id.to_string(), healthy });
     }
     for pod in obs.workloads.values().flat_map(|workload| &workload.pods) {
         let Some(node) = &pod.node else { continue };
-        let healthy = health::is_pod_healthy(state, pod);
+        let healthy = health::is_pod_healthy(state, obs, pod);
         slots.entry(node).or_default().push(SlotStatus { name: pod.app.clone(), healthy });
     }
 

@@ -10,13 +10,13 @@ use vp_cluster::{
     Alarm, AlarmKind, CLUSTER, ClusterState, Command, EventKind, Gate, Group, Observations, Spec,
     alarms,
     coordinators::resize,
-    crash_loops, exits,
-    failure_detector::{self, Brake, hangs},
+    exits,
+    failure_detector::{self, Brake},
     groups,
     health::{self, Coordinators, Health},
     planner,
     reconcile::{self, ReconcileResult},
-    recovery_events,
+    recovery_events, symptoms,
 };
 use vp_common::clock::unix_ms;
 use vp_common::kubernetes::API_SERVER;
@@ -134,7 +134,8 @@ impl Control {
             {
                 let observed = &mut self.leader.external.lock().observed;
                 failure_detector::record_brake(&state, &obs, &mut observed.brake_history);
-                crash_loops::record(&state, &obs, &mut observed.crash_loops);
+                symptoms::update_timers(&state, &obs, &mut observed.repair);
+                planner::record_disk_waits(&state, &obs, &mut observed.waiting_for_disk_since_ms);
                 alarms::record_unhealthy(&state, &obs, &mut observed.unhealthy_since_ms);
                 groups::update_timers(&state, &obs, &mut observed.scaling);
             }
@@ -152,6 +153,7 @@ impl Control {
                 break (state, obs);
             }
         };
+        self.leader.sessions.forget_removed(&state);
         let live_nodes = state.nodes.iter().filter(|(_, node)| node.is_live()).map(|(id, _)| id);
         let mut desired = compute(&state, &obs, term);
         self.role_files.add(&mut desired, unix_ms() / 1000);
@@ -283,21 +285,14 @@ impl Control {
 
     fn update_timers(&self, state: &ClusterState) {
         let now_ms = self.leader.sessions.now_ms();
-        let waiting = planner::slots_waiting_for_disk(state);
         let mut external = self.leader.external.lock();
         failure_detector::record_lost_nodes(state, &mut external.observed.declared_lost_ms, now_ms);
-        hangs::record_hangs(state, &mut external.observed.since_hang, now_ms);
         // Only the slots of core are spread over zones, so workers that join delay nothing.
         let nodes = state.nodes_of(Group::Core).count();
         if nodes > external.nodes {
             external.joined_ms = now_ms;
         }
         external.nodes = nodes;
-        let since = &mut external.observed.waiting_for_disk_since_ms;
-        since.retain(|slot, _| waiting.contains(slot));
-        for slot in waiting {
-            since.entry(slot).or_insert(now_ms);
-        }
     }
 }
 

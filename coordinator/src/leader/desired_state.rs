@@ -161,7 +161,8 @@ mod tests {
             ("etcd".into(), role(Fencing::Quorum, Membership::None, true)),
         ];
         let mut state = ClusterState::default();
-        let obs = Observations::default();
+        let mut obs = Observations::default();
+        obs.nodes.entry("i-1".into()).or_default().last_heartbeat_ms = Some(0);
         let node = Command::RegisterNode {
             node: "i-1".into(),
             address: "127.37.1.20".to_owned(),

@@ -55,7 +55,7 @@ pub struct Leader {
     pub state: watch::Receiver<Arc<ClusterState>>,
     pub sessions: SessionTable,
     pub external: ExternalState,
-    /// The wall clock's time is stored with commands for people, but no decision uses it.
+    /// The wall clock's time is stored with commands. No safety rule depends on it.
     pub unix_ms: Clock,
     /// Wakes the control loop after a relevant change.
     pub wake: Notify,
@@ -99,9 +99,11 @@ impl Leader {
     pub fn observations(&self) -> Observations {
         let mut obs = self.external.lock().observed.clone();
         obs.lease_ms = self.settings.user_data.lease_ms;
+        obs.unix_ms = (self.unix_ms)();
         let state = self.state();
         self.sessions.observe(&state, &mut obs);
         let external = self.external.lock();
+        obs.is_ec2_failing = external.ec2_failing_since.is_some();
         obs.nodes_joining = external.nodes == 0 || obs.elapsed_ms(external.joined_ms) < JOINING_MS;
         let group = &state.coordinators;
         // Coordinators that were not asked yet count as alive, so that no zone counts as lost.

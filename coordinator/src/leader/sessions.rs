@@ -13,8 +13,8 @@ use tokio::{
     time::timeout,
 };
 use vp_cluster::{
-    ClusterState, End, Exit, ExternalText, Generation, NodeId, Notice, Observations, ObservedHang,
-    ObservedNode, ObservedSlot, Phase, RootDisk, Session, SlotId, VolumeSpace,
+    ClusterState, End, Exit, ExternalText, Generation, NodeId, Notice, Observations, ObservedNode,
+    ObservedSlot, Phase, RootDisk, Session, SlotId, VolumeSpace,
     failure_detector::pause_detector::PauseDetector,
 };
 use vp_proto::v1;
@@ -25,6 +25,8 @@ use super::desired_state::DesiredState;
 const LOG_READS: usize = 8;
 /// This is shorter than the timeout of a call by `vpctl`.
 const LOG_TIMEOUT: Duration = Duration::from_secs(2);
+/// A registration that has made no node after this time has failed.
+const REGISTRATION_MS: u64 = 60_000;
 
 struct Entry {
     session: Session,
@@ -34,6 +36,8 @@ struct Entry {
     last_ack_ms: Option<u64>,
     connected: bool,
     slots: BTreeMap<SlotId, v1::SlotObservation>,
+    /// When `slots` arrived. A new stream counts as a heartbeat, but brings no report.
+    reported_ms: u64,
     measures: Option<v1::NodeMeasures>,
     notice: Option<Notice>,
     desired: watch::Sender<Option<v1::Desired>>,
@@ -144,6 +148,21 @@ impl SessionTable {
         inner.leading_since_ms = now;
     }
 
+    /// Forgets the nodes that `state` has removed. A session that is newer than `state` stays.
+    pub fn forget_removed(&self, state: &ClusterState) {
+        let now = self.now_ms();
+        let is_known = |node: &NodeId, session: Session| {
+            state.nodes.contains_key(node) || session.0 > state.revision.0
+        };
+
+        let mut inner = self.lock();
+        inner.entries.retain(|node, entry| is_known(node, entry.session));
+        inner.fenced.retain(|node, session| is_known(node, *session));
+        inner.registering_since_ms.retain(|node, since_ms| {
+            state.nodes.contains_key(node) || now.saturating_sub(*since_ms) < REGISTRATION_MS
+        });
+    }
+
     /// This must be called before the registration of a node is proposed. Until its stream is open,
     /// the node has no session here, or only the old one, and would count as silent.
     pub fn mark_registering(&self, node: &NodeId) {
@@ -165,6 +184,7 @@ impl SessionTable {
         let old = inner.entries.remove(node);
         // The lease from the old stream still runs, and `fence` must know that.
         let last_ack_ms = old.as_ref().and_then(|old| old.last_ack_ms);
+        let reported_ms = old.as_ref().map_or(0, |old| old.reported_ms);
         let (slots, measures, notice) =
             old.map(|old| (old.slots, old.measures, old.notice)).unwrap_or_default();
         let entry = Entry {
@@ -174,6 +194,7 @@ impl SessionTable {
             last_ack_ms,
             connected: true,
             slots,
+            reported_ms,
             measures,
             notice,
             desired,
@@ -239,6 +260,7 @@ impl SessionTable {
             return HeartbeatResult::Replaced;
         };
         entry.last_heartbeat_ms = now;
+        entry.reported_ms = now;
         let changed = entry.slots.len() != slots.len()
             || entry.slots.iter().zip(&slots).any(|((old_id, old), (new_id, new))| {
                 old_id != new_id || old.generation != new.generation || old.phase != new.phase
@@ -355,14 +377,12 @@ impl SessionTable {
                     held.holder.as_ref() == Some(node) && held.generation == generation
                 }) {
                     let observed = ObservedSlot {
+                        reported_ms: entry.reported_ms,
                         generation,
                         phase: phase(report.phase()),
                         consecutive_exits: report.consecutive_exits,
                         facts: report.facts.clone().into_iter().collect(),
-                        hang: report
-                            .hang
-                            .as_ref()
-                            .map(|hang| ObservedHang { at_ms: hang.at_ms, log: hang.log.clone() }),
+                        recent_hangs: report.recent_hangs,
                         last_exit: last_exit(node, report),
                         volume: read_volume_space(report),
                         has_damaged_data: report
@@ -414,6 +434,7 @@ fn last_exit(node: &NodeId, report: &v1::SlotObservation) -> Option<Exit> {
             Some(v1::exit::End::Code(code)) => End::Code(*code),
             Some(v1::exit::End::Signal(name)) => End::Signal(ExternalText::new(name)),
             Some(v1::exit::End::LeaseExpired(_)) => End::LeaseExpired,
+            Some(v1::exit::End::Hung(_)) => End::Hung,
             Some(v1::exit::End::NotStarted(error)) => End::NotStarted(ExternalText::new(error)),
             None => End::Unknown,
         },

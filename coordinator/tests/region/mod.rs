@@ -102,10 +102,6 @@ impl Region for Ec2 {
         self.record(format!("protect {}", instances.join(" ")))
     }
 
-    async fn begin_termination(&self, instance: &str) -> Result<(), CloudError> {
-        self.record(format!("begin {instance}"))
-    }
-
     async fn complete_termination(&self, _: &str, instance: &str) -> Result<(), CloudError> {
         self.record(format!("complete {instance}"))
     }
@@ -188,6 +184,8 @@ pub fn state_with(nodes: &[&str]) -> ClusterState {
         instance_type: "t3.small".to_owned(),
         image: "ami-1".to_owned(),
         group: Group::Core,
+        kept: false,
+        fault: None,
         leaving: None,
         memory_mib: 2048,
         cpu_millis: 2000,

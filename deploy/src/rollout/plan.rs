@@ -39,6 +39,8 @@ pub struct Plan {
     pub recovery: Recovery,
     pub at_rest: Usage,
     pub largest: Usage,
+    /// With all workers, and as many successors of leaving nodes as can run at once.
+    pub peak: Usage,
     pub warnings: Vec<String>,
 }
 
@@ -81,6 +83,7 @@ impl Plan {
         let at_rest = Usage::estimate(config, vcpus, config.workers().min);
         let working = Usage::estimate(config, vcpus, config.workers().min.max(1));
         let largest = Usage::estimate(config, vcpus, config.workers().max);
+        let peak = Usage::estimate_peak(config, vcpus);
         let quota = vcpu_quota(session.shared()).await.ok().flatten();
         let warnings = [
             cloud.config.iam_role.as_deref().map(warn_about_shared_role),
@@ -97,7 +100,7 @@ impl Plan {
 
         let Names { cluster, account, region } = &deployment.names;
         let title = format!("{cluster} in {region}, account {account}");
-        Ok(Self { title, settings, current, changes, recovery, at_rest, largest, warnings })
+        Ok(Self { title, settings, current, changes, recovery, at_rest, largest, peak, warnings })
     }
 
     /// Whether the cluster already is as planned.

@@ -37,7 +37,7 @@ pub fn find_driver_stop(status: &ClusterStatus, unix_ms: u64) -> Option<u64> {
                 EventKind::SlotUnassigned(_)
                     | EventKind::SlotReleased { .. }
                     | EventKind::SlotExited { .. }
-                    | EventKind::SlotHung { .. }
+                    | EventKind::SlotRestarted { .. }
             )
         );
         is_stop && parse_role(&event.subject) == DRIVER_ROLE
@@ -62,9 +62,7 @@ fn to_trace_event(status: &ClusterStatus, event: &StatusEvent) -> Option<TraceEv
     let text = describe(&event.subject, kind)?;
     let is_failure = match kind {
         EventKind::NodeFenced { .. } => !has_left_as_planned(status, &event.subject),
-        EventKind::NodeLost { .. } | EventKind::SlotExited { .. } | EventKind::SlotHung { .. } => {
-            true
-        }
+        EventKind::NodeLost { .. } | EventKind::SlotExited { .. } => true,
         _ => false,
     };
     let kind = event.code.clone();
@@ -92,7 +90,7 @@ fn describe(subject: &str, kind: &EventKind) -> Option<String> {
         | EventKind::GroupScaled { .. } => summarize(kind),
         // Its summary would name an instance to the job's owner.
         EventKind::SlotHealthy { .. } if is_pipeline_slot => Some("is healthy again".to_owned()),
-        EventKind::SlotExited { .. } | EventKind::SlotHung { .. } if can_delay_jobs => {
+        EventKind::SlotExited { .. } | EventKind::SlotRestarted { .. } if can_delay_jobs => {
             summarize(kind)
         }
         _ => None,

@@ -178,6 +178,7 @@ fn operator_request(bytes: &[u8]) -> bool {
         protobuf::<v1::ResizeRequest>,
         protobuf::<v1::ExplainGroupRequest>,
         protobuf::<v1::ApplyRequest>,
+        protobuf::<v1::PauseRepairsRequest>,
         protobuf::<v1::ReleaseBrakeRequest>,
         protobuf::<v1::ConfirmTerminatedRequest>,
     ]

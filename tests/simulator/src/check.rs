@@ -183,8 +183,8 @@ pub struct Checks {
     leaders: BTreeMap<u64, Machine>,
     /// Nodes that are silent together with so many others that the brake must be on.
     pub braked: BTreeSet<Machine>,
-    /// How many workers with the current bad image were replaced after each election.
-    pub futile_repairs: BTreeMap<u64, u32>,
+    /// How many workers with the current bad image were replaced.
+    pub futile_repairs: u32,
     /// Only coordinators and agents fail, and recover soon: no slot may stop or move.
     pub has_only_short_failures: bool,
 }
@@ -238,10 +238,16 @@ impl World {
             let (Some(holder), Some(new)) = (&old.holder, transition.after.get(id)) else {
                 continue;
             };
-            if new.releasing && !old.releasing {
+            // A restart needs no proof. `check_start` sees to it that the old process has ended.
+            let is_restart = new.holder == old.holder && new.generation != old.generation;
+            if is_restart || (new.releasing && !old.releasing) {
                 self.check_voluntary_stop(&transition.after, id, proposed.time);
             }
-            if new.holder != old.holder || new.generation != old.generation {
+            if is_restart && self.checks.has_only_short_failures {
+                let rule = "a short failure of a coordinator or an agent restarts a slot";
+                self.violation(rule, id.to_string());
+            }
+            if new.holder != old.holder {
                 self.outcome.moves += 1;
                 // Two copies of these do no harm.
                 if !["worker", "proxy"].contains(&id.role.0.as_str()) {

@@ -225,6 +225,12 @@ impl World {
                 self.queue.push(end, move |world| world.drain(victim, false));
             }
             Fault::Move => self.move_slot(victim, end),
+            Fault::PauseRepairs => {
+                if let Some(leader) = self.leader_machine() {
+                    let seconds = duration / SECOND + 1;
+                    self.propose(leader, Command::PauseRepairs { by: "ada".to_owned(), seconds });
+                }
+            }
             Fault::Spot => self.announce(victim, Notice::Spot),
             Fault::Maintenance => self.announce(victim, Notice::Maintenance),
             Fault::NoCapacity => self.scaling.no_capacity_until = end,

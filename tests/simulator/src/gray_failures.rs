@@ -1,7 +1,7 @@
 //! Faults of instances that still send heartbeats. They do not end by themselves, so a run recovers
 //! only if the leader moves the role, or replaces the instance or the volume.
 
-use vp_cluster::{GateReason, Group, NodeId, Symptom, groups};
+use vp_cluster::{Command, GateReason, Group, NodeId, Symptom, groups, planner};
 
 use crate::{
     clock::{SECOND, Time},
@@ -27,6 +27,10 @@ pub enum Defect {
 }
 
 impl Defect {
+    fn is_idle_server(&self) -> bool {
+        matches!(self, Self::NeverServes(role) if role == "zookeeper")
+    }
+
     /// The role that cannot serve because of it.
     fn role(&self) -> Option<&str> {
         match self {
@@ -60,9 +64,20 @@ impl World {
         })
     }
 
+    /// Whether a ZooKeeper server runs without taking part. If a second server is then lost for
+    /// good, the broken and the intact one fail their probes alike, and only an operator can tell.
+    fn has_idle_server(&self) -> bool {
+        let active = self.hosts.values().filter(|host| host.is_active());
+        active.filter_map(|host| host.defect.as_ref()).any(Defect::is_idle_server)
+    }
+
     fn set_defect(&mut self, machine: Machine, defect: Defect) {
         // A further fault must not cure a crash loop, or a bad image would have a worker that runs.
         if matches!(self.hosts[&machine].defect, Some(Defect::CrashLoop(_))) {
+            return;
+        }
+        let has_failed_volume = self.volumes.values().any(|volume| volume.has_failed);
+        if defect.is_idle_server() && (has_failed_volume || self.has_idle_server()) {
             return;
         }
         if !self.is_worker(machine) && self.is_second_defect(machine, &defect) {
@@ -115,7 +130,7 @@ impl World {
     /// This may outlast all other faults, so that the leader has the time to give up.
     pub fn break_image(&mut self) {
         self.scaling.bad_image_until = self.now + self.random.range(10 * SECOND, 300 * SECOND);
-        self.checks.futile_repairs.clear();
+        self.checks.futile_repairs = 0;
         for worker in self.list_workers() {
             self.set_defect(worker, Defect::CrashLoop("worker".to_owned()));
         }
@@ -126,7 +141,7 @@ impl World {
         let healthy = self.processes.values().filter(|process| process.is_healthy());
         let in_use: Vec<String> = healthy.filter_map(|process| process.volume.clone()).collect();
         let has_failed = self.volumes.values().any(|volume| volume.has_failed);
-        if in_use.len() == self.volumes.len() && !has_failed {
+        if in_use.len() == self.volumes.len() && !has_failed && !self.has_idle_server() {
             let id = self.random.pick(&in_use).clone();
             self.volumes.entry(id).and_modify(|volume| volume.has_failed = true);
         }
@@ -154,9 +169,8 @@ impl World {
 
         let has_bad_image = self.is_worker(host.number) && self.now < self.scaling.bad_image_until;
         if has_bad_image && symptom == Symptom::CrashLoop {
-            let repairs = self.checks.futile_repairs.entry(self.outcome.elections).or_default();
-            *repairs += 1;
-            if *repairs > self.plan.spec.groups[&Group::Workers].max + 2 {
+            self.checks.futile_repairs += 1;
+            if self.checks.futile_repairs > self.plan.spec.groups[&Group::Workers].max + 2 {
                 self.violation("a bad image is replaced without end", node.to_string());
             }
         }
@@ -169,6 +183,18 @@ impl World {
         for gate in groups::decide(&leader.state(), &leader.observations()).gates {
             if matches!(gate.reason, GateReason::ReplacementsFail { .. }) {
                 self.terminate(&gate.subject);
+            }
+        }
+    }
+
+    /// If a zone stays without a node, only the operator may give up the sole copy of a slot's
+    /// data.
+    pub fn give_up_stranded_volumes(&mut self) {
+        self.queue.push(self.now + 10 * SECOND, Self::give_up_stranded_volumes);
+        let (Some(leader), Some(machine)) = (self.leader(), self.leader_machine()) else { return };
+        for gate in planner::plan(&leader.state(), &leader.observations()).1 {
+            if let GateReason::OnlyCopy { slot, .. } = gate.reason {
+                self.propose(machine, Command::MoveSlot { slot, to: None, empty_disk: true });
             }
         }
     }

@@ -15,7 +15,6 @@ use vp_aws::{
     s3::StoreError,
 };
 use vp_coordinator::controllers::region::Region;
-use vp_proto::v1::Notice;
 
 use crate::{
     agent::{Host, machine},
@@ -168,18 +167,6 @@ impl Region for SimRegion {
             Ok(())
         };
         self.call("SetInstanceProtection", protect).await
-    }
-
-    async fn begin_termination(&self, instance: &str) -> Result<(), CloudError> {
-        let instance = instance.to_owned();
-        let begin = move |world: &mut World| {
-            if world.host(&instance).is_some_and(|host| host.notice < Notice::Spot) {
-                world.violation("a working node is given up without a notice", instance.clone());
-            }
-            world.terminate_in_group(&instance);
-            Ok(())
-        };
-        self.call("TerminateInstanceInAutoScalingGroup", begin).await
     }
 
     async fn complete_termination(&self, _: &str, instance: &str) -> Result<(), CloudError> {

@@ -60,6 +60,8 @@ pub enum Fault {
     Drain,
     /// An operator moves a slot, and later cancels that.
     Move,
+    /// An operator pauses all repairs.
+    PauseRepairs,
     /// An instance gets a spot notice, and is terminated two minutes later.
     Spot,
     Maintenance,
@@ -217,6 +219,7 @@ const OPERATIONS: &[Fault] = &[
     Fault::Move,
     Fault::Move,
     Fault::Move,
+    Fault::PauseRepairs,
     Fault::ResizeCore,
     Fault::Upgrade,
 ];

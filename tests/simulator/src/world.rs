@@ -148,6 +148,9 @@ impl World {
         }
         let end = self.schedule_faults();
         self.run_until(|world| world.now > end);
+        if !has_groups {
+            self.give_up_stranded_volumes();
+        }
         let limit = self.healing_limit();
         self.end_load(limit);
         self.run_until_healthy(limit, "the cluster does not recover");

@@ -20,7 +20,7 @@ const BUSY_PROCESSES: usize = 4;
 const BUSY_FOR: Duration = Duration::from_secs(45);
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 const BAD_EVENTS: [&str; 5] =
-    ["node_lost", "node_fenced", "slot_exited", "slot_hung", "slot_unassigned"];
+    ["node_lost", "node_fenced", "slot_exited", "slot_failed", "slot_unassigned"];
 
 /// Checks that no slot is unhealthy, restarts or moves, and that no node is lost, while other
 /// processes use all the CPU that they can get.

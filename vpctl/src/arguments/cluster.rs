@@ -1,6 +1,7 @@
 //! The options of the commands that act on coordinators, nodes and slots.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
@@ -41,7 +42,7 @@ pub enum SnapshotCommand {
 pub struct DrainArguments {
     /// Instance id (or an unambiguous prefix) or address
     pub node: String,
-    /// Cancel the drain
+    /// Cancel the drain, or the replacement that vp has begun
     #[arg(long)]
     pub undo: bool,
     /// Wait until no slot is left on it
@@ -59,12 +60,27 @@ pub struct MoveArguments {
     /// Target instance: id, prefix, or address [default: chosen by the planner]
     #[arg(long, value_name = "NODE")]
     pub to: Option<String>,
-    /// Start with an empty volume; other members of the role must have the data
+    /// Start with an empty volume; a quorum's other members must have the data
     #[arg(long)]
     pub empty_disk: bool,
     /// Cancel the move
     #[arg(long, conflicts_with_all = ["to", "empty_disk"])]
     pub undo: bool,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum RepairCommand {
+    /// Stop no slot and terminate no live instance for a time
+    ///
+    /// Drains, moves, resizes and scale-in wait too. Lost nodes are still recovered, AWS's notices
+    /// are followed, and agents restart the processes that exit or hang.
+    Pause {
+        /// How long, for example 30m or 2h, and at most 7d
+        #[arg(value_name = "DURATION", value_parser = humantime::parse_duration)]
+        duration: Duration,
+    },
+    /// End the pause now
+    Resume,
 }
 
 #[derive(Debug, Subcommand)]

@@ -14,7 +14,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Change the cluster", &[
         "scale", "resize", "apply", "drain", "cordon", "move", "coordinators", "volumes",
     ]),
-    ("Recover from failures", &["drill", "backup", "snapshot", "brake", "gone", "reset"]),
+    ("Recover from failures", &["repair", "drill", "backup", "snapshot", "brake", "gone", "reset"]),
 ];
 
 /// Replaces the list of commands in the help of `root` with one list for each group.

@@ -28,7 +28,7 @@ pub use self::cloud::{
 };
 pub use self::cluster::{
     AlarmsCommand, BrakeCommand, CoordinatorsCommand, DrainArguments, DrillArguments,
-    MoveArguments, SnapshotCommand, VolumesCommand,
+    MoveArguments, RepairCommand, SnapshotCommand, VolumesCommand,
 };
 pub use self::dev::DevCommand;
 pub use self::functions::{FunctionsArguments, FunctionsCommand};
@@ -181,11 +181,11 @@ pub enum Command {
     },
     /// Move all slots off an instance
     Drain(DrainArguments),
-    /// Assign no new slots to an instance; it keeps those that it has
+    /// Leave an instance as it is: it gets no new slots, and is not replaced
     Cordon {
         /// Instance id (or an unambiguous prefix) or address
         node: String,
-        /// Allow new slots again
+        /// Allow new slots and repairs again
         #[arg(long)]
         undo: bool,
     },
@@ -205,6 +205,11 @@ pub enum Command {
     Volumes {
         #[command(subcommand)]
         command: VolumesCommand,
+    },
+    /// Pause or resume repairs, drains and resizes
+    Repair {
+        #[command(subcommand)]
+        command: RepairCommand,
     },
     /// Show or release the brake, which stops replacing nodes if too many are silent
     Brake {

@@ -86,13 +86,13 @@ pub fn render(event: &Event, screen: &Screen) -> String {
 fn choose_style(kind: &str) -> Style {
     match kind {
         "node_lost" | "node_fenced" | "join_refused" | "volume_lost" | "volume_abandoned"
-        | "alarm_raised" | "brake_on" | "slot_exited" | "slot_hung" => Style::Bad,
+        | "alarm_raised" | "brake_on" | "slot_exited" | "slot_failed" => Style::Bad,
         "coordinator_fenced" | "coordinator_terminated" | "state_diverged" | "state_mismatch" => {
             Style::Bad
         }
-        "join_failed" | "resize_halted" => Style::Bad,
+        "join_failed" | "resize_halted" | "node_faulty" | "replacement_timed_out" => Style::Bad,
         "node_joined" | "node_rejoined" | "node_recovered" | "slot_healthy" | "alarm_cleared"
-        | "brake_off" | "resize_finished" => Style::Good,
+        | "brake_off" | "node_sound" | "resize_finished" => Style::Good,
         _ => Style::Plain,
     }
 }

@@ -4,7 +4,7 @@ use serde_json::json;
 use vp_common::clock::moment;
 use vp_deploy::cluster::{Client, Cluster};
 use vp_proto::status::{
-    Event, Explanation, Gate, GroupExplanation, LastExit, PlanReport, PodStatus,
+    Event, Explanation, Gate, GroupExplanation, LastExit, PlanReport, PodStatus, Replacement,
 };
 use vp_proto::v1::{ExplainGroupRequest, ExplainRequest, SlotRef};
 
@@ -29,10 +29,20 @@ fn render_plan(plan: &PlanReport, screen: &Screen) -> String {
     };
     let title = screen.paint(Style::Bold, "PLAN");
     format!(
-        "{title}  at revision {}\n{actions}{}",
+        "{title}  at revision {}\n{actions}{}{}",
         plan.revision,
+        render_replacements(&plan.replacements, screen),
         render_gates(&plan.gates, screen)
     )
+}
+
+fn render_replacements(replacements: &[Replacement], screen: &Screen) -> String {
+    let table = Table::indented(replacements)
+        .column("INSTANCE", |replacement| &replacement.instance)
+        .column("PHASE", |replacement| &replacement.phase)
+        .column("DEADLINE (UTC)", |replacement| moment(replacement.deadline_unix_ms))
+        .column("REASON", |replacement| &replacement.detail);
+    screen.render_section("REPLACEMENTS", &table.render(screen))
 }
 
 fn render_gates(gates: &[Gate], screen: &Screen) -> String {
@@ -180,7 +190,7 @@ mod tests {
 
     #[test]
     fn an_empty_plan_prints_a_sentence() {
-        let plan = PlanReport { revision: 9, actions: vec![], gates: vec![] };
+        let plan = PlanReport { revision: 9, ..PlanReport::default() };
         assert_eq!(
             render_plan(&plan, &Screen::plain()),
             "PLAN  at revision 9\n  nothing to do: everything is as specified\n"
@@ -195,7 +205,7 @@ mod tests {
             unblocked_when: "no node has joined for two seconds".to_owned(),
             ..Gate::default()
         };
-        let plan = PlanReport { revision: 9, actions: vec![], gates: vec![gate] };
+        let plan = PlanReport { revision: 9, gates: vec![gate], ..PlanReport::default() };
         let expected = "PLAN  at revision 9\n  nothing can be done now\n\n\
                       WAITING\n  BLOCKED  BY                       UNTIL\n\
                       \x20 kafka-2  nodes are still joining  no node has joined for two seconds\n";

@@ -22,6 +22,7 @@ mod log_archive;
 mod logs;
 mod mutations;
 mod recipes;
+mod repair;
 mod resize;
 mod snapshot;
 mod status;
@@ -136,6 +137,7 @@ async fn dispatch(arguments: Arguments, context: &Context, screen: &Screen) -> E
         Command::Resize(options) => resize::run(context, &cluster()?, screen, options).await,
         Command::Apply { file } => mutations::apply(&cluster()?, screen, &file).await,
         Command::Volumes { command } => volumes::run(&cluster()?, screen, command).await,
+        Command::Repair { command } => repair::run(&cluster()?, screen, command).await,
         Command::Brake { command } => brake::run(&cluster()?, screen, command).await,
         Command::Gone { instance, by } => {
             mutations::confirm_gone(&cluster()?, screen, &instance, by).await

@@ -159,6 +159,7 @@ fn classify(node: &NodeStatus) -> NodeState<'_> {
         "ready" if status::find_unusual_silence_ms(node).is_some() => "silent",
         "ready" if node.unhealthy => "unhealthy",
         "ready" if node.cordoned => "cordoned",
+        "ready" if node.kept => "kept",
         lifecycle => lifecycle,
     };
     let style = match word {

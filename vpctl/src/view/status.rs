@@ -1,6 +1,7 @@
 //! Renders the full status, and the tables for `nodes` and `roles`. `overview.rs` has the short
 //! forms.
 
+use vp_common::clock::moment;
 use vp_proto::status::{
     ClusterStatus, CoordinatorStatus, Health, Lifecycle, NodeStatus, Phase, PodStatus,
     ServiceStatus, SlotStatus,
@@ -126,10 +127,17 @@ pub(super) fn render_headline(status: &ClusterStatus, screen: &Screen) -> String
     let fits = status.cluster.len() + health.text.len() + facts.len() + 4 <= super::layout::COLUMNS;
     let gap = if fits { "  " } else { "\n  " };
     format!(
-        "{cluster}  {}{gap}{}\n",
+        "{cluster}  {}{gap}{}\n{}",
         screen.paint(health.style, &health.text),
-        screen.paint(Style::Dim, &facts)
+        screen.paint(Style::Dim, &facts),
+        render_pause(status, screen)
     )
+}
+
+fn render_pause(status: &ClusterStatus, screen: &Screen) -> String {
+    let Some(pause) = &status.repair_pause else { return String::new() };
+    let text = format!("{} has paused repairs until {} UTC", pause.by, moment(pause.until_unix_ms));
+    format!("  {}\n", screen.paint(Style::Warn, &text))
 }
 
 /// Renders the coordinators with their Raft roles.
@@ -209,8 +217,13 @@ fn render_node_state(node: &NodeStatus) -> Cell {
 
     let silent =
         find_unusual_silence_ms(node).map(|ms| format!(", silent {}", format_duration(ms)));
-    let cordoned =
-        if node.cordoned && node.lifecycle != Lifecycle::Draining { ", cordoned" } else { "" };
+    let cordoned = if node.cordoned && node.lifecycle != Lifecycle::Draining {
+        ", cordoned"
+    } else if node.kept {
+        ", kept"
+    } else {
+        ""
+    };
     let leaving =
         format_leave_reason(node).map(|reason| format!(", leaving ({reason})")).unwrap_or_default();
     Cell::new(

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use tonic::{Request, Response, Status};
 use vp_pki::{Authority, Bounds, Listener, Rank, tls};
 use vp_proto::status::{
-    BrakeStatus, ClusterStatus, Event, Explanation, Gate, GroupExplanation, PlanReport,
+    BrakeStatus, ClusterStatus, Event, Explanation, Gate, GroupExplanation, PlanReport, Replacement,
 };
 use vp_proto::v1::operators_server::{Operators, OperatorsServer};
 use vp_proto::v1::*;
@@ -64,7 +64,14 @@ impl Operators for FakeCoordinator {
         self.record("plan".to_owned())?;
         let gates = vec![joining_gate("kafka-2")];
         let actions = vec!["grant kafka-1 to i-2".into()];
-        respond(&PlanReport { revision: 9, actions, gates })
+        let replacements = vec![Replacement {
+            instance: "i-3".into(),
+            reason: "disk_full".into(),
+            detail: "its root disk stays full".into(),
+            phase: "launching".into(),
+            deadline_unix_ms: 300_000,
+        }];
+        respond(&PlanReport { revision: 9, actions, replacements, gates })
     }
 
     async fn explain(&self, request: Request<ExplainRequest>) -> RpcResult<Json> {
@@ -171,6 +178,14 @@ impl Operators for FakeCoordinator {
     async fn show_brake(&self, _: Request<ShowBrakeRequest>) -> RpcResult<Json> {
         self.record("show brake".to_owned())?;
         respond(&BrakeStatus { closed: true, ..Default::default() })
+    }
+
+    async fn pause_repairs(&self, request: Request<PauseRepairsRequest>) -> RpcResult<Accepted> {
+        self.accept(format!("pause for {} s", request.into_inner().seconds))
+    }
+
+    async fn resume_repairs(&self, _: Request<ResumeRepairsRequest>) -> RpcResult<Accepted> {
+        self.accept("resume".to_owned())
     }
 
     async fn release_brake(&self, request: Request<ReleaseBrakeRequest>) -> RpcResult<Accepted> {

@@ -60,6 +60,16 @@ async fn the_exit_code_of_status_is_the_health() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn status_says_who_has_paused_repairs_and_until_when() {
+    let mut coordinator = leader(Health::Healthy);
+    let pause = vp_proto::status::RepairPause { by: "ada".into(), until_unix_ms: 3_600_000 };
+    coordinator.status.repair_pause = Some(pause);
+
+    let status = run(&mut vpctl(&serve(coordinator).0, "status"), 0, &[]);
+    assert!(status.contains("ada has paused repairs until 1970-01-01 01:00:00"), "{status}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn status_comes_from_the_leader_even_when_only_a_follower_is_named() {
     let mut healthy = leader(Health::Healthy);
     healthy.status.leader = Some(2);
@@ -82,6 +92,8 @@ async fn other_calls_find_the_leader_past_a_dead_coordinator_and_a_follower() {
     assert_eq!(
         output("plan"),
         "PLAN  at revision 9\n  grant kafka-1 to i-2\n\n\
+         REPLACEMENTS\n  INSTANCE  PHASE      DEADLINE (UTC)           REASON\n\
+         \x20 i-3       launching  1970-01-01 00:05:00.000  its root disk stays full\n\n\
          WAITING\n  BLOCKED  BY                       UNTIL\n\
          \x20 kafka-2  nodes are still joining  no node has joined for two seconds\n"
     );
@@ -168,6 +180,8 @@ async fn mutations_reach_the_leader_as_they_were_given() {
         ("scale workers --min 0 --max 8", "scale workers Some(0) Some(8)"),
         ("scale workers --max 2", "scale workers None Some(2)"),
         (apply, "apply roles: {}"),
+        ("repair pause 1h30m", "pause for 5400 s"),
+        ("repair resume", "resume"),
         ("brake release --by ada", "release brake by ada"),
         ("gone i-0ab --by ada", "i-0ab is gone, says ada"),
         ("brake show", "show brake"),

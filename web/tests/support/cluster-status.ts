@@ -94,7 +94,7 @@ export function buildStatus(nowUnixMs: number, workers = 0): ClusterStatus {
       event(46, NEW, "node_joined"),
       event(40, "kafka-2", "slot_healthy", `became healthy on ${NEW}`),
       ...kubernetesSlots.map((part) => event(35, part, "slot_healthy", `became healthy on ${NEW}`)),
-      event(30, "etcd-2", "slot_hung", "hung, and was killed"),
+      event(30, "etcd-2", "slot_exited", "hung, and was killed"),
       event(20, "kafka-2", "of_a_newer_release", "got a larger disk"),
     ],
   };

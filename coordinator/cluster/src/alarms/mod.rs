@@ -15,33 +15,33 @@ pub use self::{
     tracker::{AlarmTracker, Notification},
 };
 use crate::{
-    crash_loops::CRASH_LOOP_EXITS,
-    failure_detector::hangs,
     groups::{self, FIRST_START_ALARM_DELAY_MS},
-    health::{self, is_damaged, is_healthy},
+    health::{self, SlotHealth, is_damaged, is_healthy},
     model::{
         Alarm, AlarmKind, ClusterState, ExternalText, Observations, RoleName, RoleSpec, Slot,
-        SlotId,
+        SlotId, reconcile_timers,
     },
     planner::rebuilds::check_rebuild,
+    symptoms::{CRASH_LOOP_EXITS, is_steady},
 };
 
 /// How long a slot that was healthy before may be unhealthy without an alarm. Most moves take less.
 pub const ALARM_DELAY_MS: u64 = 15_000;
 
-/// Records since when wanted slots have been unhealthy.
+/// Records since when wanted slots have been unhealthy. Those of a silent node are left out,
+/// because they are unknown until it is heard or lost.
 pub fn record_unhealthy(
     state: &ClusterState,
     obs: &Observations,
     unhealthy_since_ms: &mut BTreeMap<SlotId, u64>,
 ) {
-    let unhealthy = |id: &SlotId| {
-        state.slots.get(id).is_some_and(|slot| !state.is_surplus(id) && !is_healthy(obs, id, slot))
-    };
-    unhealthy_since_ms.retain(|id, _| unhealthy(id));
-    for id in state.slots.keys().filter(|id| unhealthy(id)) {
-        unhealthy_since_ms.entry(id.clone()).or_insert(obs.now_ms);
-    }
+    let unhealthy = state.slots.iter().filter(|(id, slot)| {
+        let is_silent = state
+            .holder(slot)
+            .is_some_and(|(holder, node)| node.is_live() && !obs.is_heard(holder));
+        !state.is_surplus(id) && !is_silent && !is_healthy(state, obs, id, slot)
+    });
+    reconcile_timers(unhealthy_since_ms, unhealthy.map(|(id, _)| id.clone()).collect(), obs.now_ms);
 }
 
 /// Returns the alarms of nodes, roles and slots, causes before their effects.
@@ -52,18 +52,23 @@ pub fn active_alarms(state: &ClusterState, obs: &Observations) -> Vec<Alarm> {
         Some(Alarm::new(name, kind))
     });
     let slots = state.slots.iter().filter_map(|(id, slot)| {
-        let kind = find_hang_loop(obs, id, slot)
-            .or_else(|| find_blocked_rebuild(state, obs, id, slot))
+        let kind = find_blocked_rebuild(state, obs, id, slot)
             .or_else(|| find_crash_loop(obs, id, slot))
             .or_else(|| health::reported_alarm(obs, id, slot))?;
         Some(Alarm::new(id, kind))
     });
+    // This one shows only after a delay, so it must not hide the others meanwhile.
+    let failed_repairs = state
+        .slots
+        .iter()
+        .filter_map(|(id, slot)| Some(Alarm::new(id, find_failed_repair(state, obs, id, slot)?)));
+
     // What a running process reports, such as stalled jobs, usually follows from the others.
     let (reported, restart_loops): (Vec<_>, Vec<_>) =
         slots.partition(|alarm| matches!(alarm.kind, AlarmKind::Reported { .. }));
     let instances =
         health::low_disks(state, obs).into_iter().chain(groups::find_alarms(state, obs));
-    instances.chain(restart_loops).chain(roles).chain(reported).collect()
+    instances.chain(restart_loops).chain(failed_repairs).chain(roles).chain(reported).collect()
 }
 
 /// Disposable roles have no such alarm, because their slots move as soon as a lease has expired.
@@ -75,12 +80,22 @@ fn check_minimum(
 ) -> Option<AlarmKind> {
     let service = health::service(state, obs, name)?;
     let founded = state.slots_of(name).any(|(_, slot)| slot.initialized);
-    let is_short = !role.lease_is_proof() && founded && service.healthy < role.min as usize;
+    // A slot that was down has not recovered just because its new holder has yet to report it.
+    let unknown = state.slots_of(name).filter(|(id, slot)| {
+        health::assess(state, obs, id, slot) == SlotHealth::Unknown
+            && !obs.unhealthy_since_ms.contains_key(*id)
+    });
+    let may_be_healthy = service.healthy + unknown.count();
+    let is_short = !role.lease_is_proof() && founded && may_be_healthy < role.min as usize;
     is_short.then_some(AlarmKind::BelowMinimum { healthy: service.healthy as u64, min: role.min })
 }
 
 fn check_serving(state: &ClusterState, obs: &Observations, name: &RoleName) -> Option<AlarmKind> {
     let overdue = |(id, slot): &(&SlotId, &Slot)| {
+        // The timers are those of the previous pass.
+        if is_healthy(state, obs, id, slot) {
+            return false;
+        }
         let served = slot.initialized || slot.proof.is_some();
         let delay_ms = if served { ALARM_DELAY_MS } else { FIRST_START_ALARM_DELAY_MS };
         obs.unhealthy_since_ms
@@ -102,7 +117,7 @@ fn find_blocked_rebuild(
     id: &SlotId,
     slot: &Slot,
 ) -> Option<AlarmKind> {
-    if !is_damaged(state, obs, id, slot) || is_healthy(obs, id, slot) {
+    if !is_damaged(state, obs, id, slot) || is_healthy(state, obs, id, slot) {
         return None;
     }
     let reason = check_rebuild(state, obs, id, slot).err()?;
@@ -116,9 +131,18 @@ fn find_crash_loop(obs: &Observations, id: &SlotId, slot: &Slot) -> Option<Alarm
     (report.consecutive_exits >= CRASH_LOOP_EXITS).then_some(kind)
 }
 
-fn find_hang_loop(obs: &Observations, id: &SlotId, slot: &Slot) -> Option<AlarmKind> {
-    let hang = obs.slot(id, slot.generation).and_then(|report| report.hang.as_ref());
-    let log = hang.map_or("", |hang| hang.log.as_str()).lines().map(ExternalText::new).collect();
-    let hangs = slot.hangs.iter().map(|(node, hangs)| (node.clone(), hangs.count)).collect();
-    hangs::persists(slot).then_some(AlarmKind::HangLoop { hangs, log })
+/// This is the ladder's last step. The alarm lasts through the attempts that follow it.
+fn find_failed_repair(
+    state: &ClusterState,
+    obs: &Observations,
+    id: &SlotId,
+    slot: &Slot,
+) -> Option<AlarmKind> {
+    let failure = slot.current_failure()?;
+    let (holder, node) = state.holder(slot)?;
+
+    let is_under_repair = node.leaving.is_some() || !node.is_live() || state.is_surplus(id);
+    let still_fails = obs.is_heard(holder) && !is_steady(state, obs, id, slot);
+    let kind = AlarmKind::RepairFailed { node: holder.clone(), symptom: failure.symptom };
+    (still_fails && !is_under_repair).then_some(kind)
 }

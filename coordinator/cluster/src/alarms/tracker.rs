@@ -134,8 +134,6 @@ fn estimate_rediscovery_ms(kind: &AlarmKind) -> u64 {
     match kind {
         // A group's default `timeout_s` and a slot's time for its first start are 5 minutes.
         AlarmKind::GroupBlocked { .. } | AlarmKind::NotServing { .. } => 360_000,
-        // A new leader first tries some replacements of its own.
-        AlarmKind::ReplacementsFail { .. } => 540_000,
         // Four attempts of a call to AWS can take 80 s.
         AlarmKind::SnapshotOld { .. } | AlarmKind::Ec2Unavailable { .. } => 120_000,
         _ => 45_000,

@@ -1,9 +1,9 @@
-//! Commands about node groups: their size, nodes that leave, and resizes.
+//! Commands about node groups: their size and their resizes.
 //!
 //! A new leader may decide on a state that lacks the last commands of the previous one. So each
 //! command is checked again here, and a repeated one changes nothing.
 
-use super::{events::Events, lookup::node_mut, spec};
+use super::{events::Events, replacements, spec};
 use crate::model::{
     ClusterState, EventKind, Group, GroupState, Halt, Launch, Leave, Lifecycle, NodeId, Rejection,
     Resize, ResizeStatus,
@@ -52,60 +52,8 @@ pub fn set_size(
     Ok(())
 }
 
-pub fn leave(
-    state: &mut ClusterState,
-    id: &NodeId,
-    why: Leave,
-    events: &mut Events,
-) -> Result<(), Rejection> {
-    let node = state.nodes.get(id).ok_or_else(|| Rejection::NoSuchNode(id.clone()))?;
-    if !node.is_live() {
-        return Err(Rejection::NodeState { node: id.clone(), lifecycle: node.lifecycle });
-    }
-
-    let is_none_leaving = || state.nodes_of(node.group).all(|(_, other)| other.leaving.is_none());
-    let is_allowed = match why {
-        Leave::ScaleIn => state.shares(node.group).into_iter().any(|(zone, share)| {
-            node.stays()
-                && node.is_in(zone)
-                && state.staying(node.group, zone).len() > share as usize
-        }),
-        Leave::Resize => {
-            state.is_resizing(node.group) && state.is_outdated(node) && is_none_leaving()
-        }
-        Leave::Faulty(_) => node.stays(),
-        Leave::Maintenance => is_none_leaving(),
-        Leave::Spot | Leave::Terminating => why.overrides(node.leaving),
-    };
-    if !is_allowed {
-        return Err(Rejection::NodeStays { node: id.clone() });
-    }
-
-    // The node that already leaves may use the surge, so a second one awaits no replacement.
-    let is_second = node.group == Group::Core && !is_none_leaving();
-    if matches!(why, Leave::Faulty(_)) {
-        record_node_failure(state, id, events)?;
-    }
-    let node = node_mut(state, id)?;
-    node.leaving = Some(why);
-    if is_second || !why.awaits_replacement() {
-        node.lifecycle = Lifecycle::Draining;
-    }
-    events.record(id, EventKind::NodeLeaving { why });
-    Ok(())
-}
-
-pub fn drain_replaced(
-    state: &mut ClusterState,
-    id: &NodeId,
-    events: &mut Events,
-) -> Result<(), Rejection> {
-    let node = node_mut(state, id)?;
-    if node.leaving.is_none() || node.lifecycle != Lifecycle::Ready {
-        return Err(Rejection::NodeStays { node: id.clone() });
-    }
-    node.lifecycle = Lifecycle::Draining;
-    events.record(id, EventKind::NodeDrainStarted);
+pub fn end_repair_series(state: &mut ClusterState, group: Group) -> Result<(), Rejection> {
+    group_mut(state, group)?.repairs = None;
     Ok(())
 }
 
@@ -154,7 +102,11 @@ pub fn start_resize(
     }
 
     let group_state = state.groups.entry(group).or_default();
-    let has_new_target = group_state.resize.as_ref().is_none_or(|old| old.to != *to);
+    // Instances of another type or image may be better than those that were faulty.
+    if group_state.resize.as_ref().is_none_or(|old| old.to != *to) {
+        group_state.repairs = None;
+    }
+
     // Until a resize is done, not all instances have had its target.
     let earlier =
         group_state.resize.take().filter(|old| old.status != ResizeStatus::Done || from == to);
@@ -163,7 +115,10 @@ pub fn start_resize(
     group_state.resize = Some(Resize { from, to: to.clone(), status: ResizeStatus::Running });
     group_state.join_failed = false;
 
-    keep_undrained_nodes(state, group, has_new_target);
+    for node in state.nodes.values_mut().filter(|node| node.group == group) {
+        node.kept = false;
+    }
+    keep_undrained_nodes(state, group, events);
     cancel_needless_drains(state, group, events);
     Ok(())
 }
@@ -175,8 +130,8 @@ pub fn halt(
     events: &mut Events,
 ) -> Result<(), Rejection> {
     end_resize(state, group, ResizeStatus::Halted(why.clone()))?;
-    keep_undrained_nodes(state, group, false);
     events.record(group, EventKind::ResizeHalted { why: why.clone() });
+    keep_undrained_nodes(state, group, events);
     Ok(())
 }
 
@@ -204,8 +159,9 @@ fn end_resize(state: &mut ClusterState, group: Group, end: ResizeStatus) -> Resu
 /// drain may never end, for example because the slot does not fit on the new type.
 fn cancel_needless_drains(state: &mut ClusterState, group: Group, events: &mut Events) {
     let needless = state.nodes_of(group).filter(|(id, node)| {
-        node.leaving == Some(Leave::Resize)
+        node.why_leaving() == Some(Leave::Resize)
             && node.lifecycle == Lifecycle::Draining
+            && !node.is_terminating()
             && !state.is_outdated(node)
             && state.held_by(id).any(|(_, slot)| slot.node.is_none())
     });
@@ -219,14 +175,11 @@ fn cancel_needless_drains(state: &mut ClusterState, group: Group, events: &mut E
     spec::create_slots(state);
 }
 
-/// A node that a resize has chosen stays if its drain has not started. With a new target, so does a
-/// faulty node, because the replacement that it waits for may have an image that never works.
-fn keep_undrained_nodes(state: &mut ClusterState, group: Group, has_new_target: bool) {
-    for node in state.nodes.values_mut().filter(|node| node.group == group) {
-        let is_faulty = matches!(node.leaving, Some(Leave::Faulty(_)));
-        let is_optional = node.leaving == Some(Leave::Resize) || (is_faulty && has_new_target);
-        if is_optional && node.lifecycle == Lifecycle::Ready {
-            node.leaving = None;
+/// A node that a resize has chosen stays if its drain has not started.
+fn keep_undrained_nodes(state: &mut ClusterState, group: Group, events: &mut Events) {
+    for (id, node) in &mut state.nodes {
+        if node.group == group && node.why_leaving() == Some(Leave::Resize) {
+            replacements::cancel_before_drain(id, node, events);
         }
     }
 }

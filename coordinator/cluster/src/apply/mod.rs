@@ -7,6 +7,8 @@ mod groups;
 mod lookup;
 mod nodes;
 mod plan;
+mod repairs;
+mod replacements;
 pub mod requests;
 mod slots;
 mod spec;
@@ -72,6 +74,8 @@ fn change(
                 session: Session(state.revision.0),
                 lifecycle: Lifecycle::Ready,
                 cordoned: false,
+                kept: false,
+                fault: None,
                 leaving: None,
                 agent_version: agent_version.clone(),
                 confirmed_terminated_by: None,
@@ -84,8 +88,17 @@ fn change(
         Command::SetGroupSize { group, size, work_s, tasks } => {
             groups::set_size(state, *group, *size, *work_s, *tasks, events)
         }
-        Command::NodeLeaves { node, why } => groups::leave(state, node, *why, events),
-        Command::DrainReplaced { node } => groups::drain_replaced(state, node, events),
+        Command::NodeLeaves { node, why } => replacements::begin(state, node, *why, events),
+        Command::AdvanceReplacement { node, phase } => {
+            replacements::advance(state, node, *phase, events)
+        }
+        Command::SetFault { node, fault } => {
+            repairs::set_fault(state, node, fault.as_ref(), events)
+        }
+        Command::EndRepairSeries { group } => groups::end_repair_series(state, *group),
+        Command::PauseRepairs { by, seconds } => repairs::pause(state, by, *seconds, events),
+        Command::ResumeRepairs => repairs::resume(state, events),
+        Command::ExpireRepairPause => repairs::expire_pause(state, events),
         Command::JoinFailed { group, instance } => {
             groups::record_failed_join(state, *group, instance, events)
         }
@@ -121,10 +134,10 @@ fn change(
             slots::mark_initialized(state, slot, *generation, events)
         }
         Command::SlotExited { slot, exit } => slots::record_exit(state, slot, exit, events),
-        Command::SlotHung { slot, generation, at_ms } => {
-            slots::record_hang(state, slot, *generation, *at_ms, events)
+        Command::SlotFailed { slot, generation, symptom } => {
+            repairs::record_failure(state, slot, *generation, *symptom, events)
         }
-        Command::HangsExpired { slot } => slots::forget_hangs(state, slot, events),
+        Command::SlotRepaired { slot } => repairs::forget_failures(state, slot),
         Command::ResetSlot { slot, by } => slots::reset(state, slot, by, events),
         Command::FinishReset { slot } => slots::finish_reset(state, slot),
         Command::EnsembleBootstrapped { role, members } => {

@@ -2,9 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use super::{events::Events, groups::record_node_failure, lookup::node_mut, spec::create_slots};
+use super::{
+    events::Events,
+    groups::{halt, record_node_failure},
+    lookup::node_mut,
+    replacements,
+    spec::create_slots,
+};
 use crate::model::{
-    BrakeRelease, CLUSTER, ClusterState, EventKind, Lifecycle, Node, NodeId, Rejection, Session,
+    BrakeRelease, CLUSTER, ClusterState, EventKind, Halt, Leave, Lifecycle, Node, NodeId,
+    Rejection, ReplacementPhase, Session,
 };
 
 pub fn register(
@@ -23,7 +30,9 @@ pub fn register(
         // An instance with a new session keeps its slots, so an agent restart moves nothing.
         new.lifecycle = old.lifecycle;
         new.cordoned = old.cordoned;
+        new.kept = old.kept;
         new.group = old.group;
+        new.fault.clone_from(&old.fault);
         new.leaving = old.leaving;
         events.record(id, EventKind::NodeRejoined { session: new.session });
     } else {
@@ -97,24 +106,51 @@ pub fn confirm_terminated(
 
 pub fn drain(
     state: &mut ClusterState,
-    node: &NodeId,
+    id: &NodeId,
     draining: bool,
     events: &mut Events,
 ) -> Result<(), Rejection> {
-    let record = node_mut(state, node)?;
-    if record.leaving.is_some() && !draining {
-        return Err(Rejection::NodeLeaves { node: node.clone() });
+    let node = node_mut(state, id)?;
+    if !node.is_live() {
+        return Err(Rejection::NodeState { node: id.clone(), lifecycle: node.lifecycle });
     }
-    record.lifecycle = match (record.lifecycle, draining) {
-        (Lifecycle::Ready | Lifecycle::Draining, true) => Lifecycle::Draining,
-        (Lifecycle::Ready | Lifecycle::Draining, false) => Lifecycle::Ready,
-        (lifecycle, _) => return Err(Rejection::NodeState { node: node.clone(), lifecycle }),
-    };
-    events.record(
-        node,
-        if draining { EventKind::NodeDrainStarted } else { EventKind::NodeDrainCancelled },
-    );
+    if !draining {
+        return undo_drain(state, id, events);
+    }
+
+    node.lifecycle = Lifecycle::Draining;
+    node.kept = false;
+    events.record(id, EventKind::NodeDrainStarted);
+    match node.leaving.filter(|replacement| replacement.phase == ReplacementPhase::Launching) {
+        Some(replacement) => {
+            let phase = ReplacementPhase::Draining;
+            replacements::enter_phase(state, id, replacement.why, phase, events.unix_ms)
+        }
+        None => Ok(()),
+    }
+}
+
+/// Returns a node to service. If vp wanted to replace it, the node is kept from now on, because vp
+/// would otherwise choose it again at once.
+fn undo_drain(state: &mut ClusterState, id: &NodeId, events: &mut Events) -> Result<(), Rejection> {
+    let node = node_mut(state, id)?;
+    let why = node.why_leaving();
+    if node.is_bound_to_leave() {
+        return Err(Rejection::NodeLeaves { node: id.clone() });
+    }
+
+    node.lifecycle = Lifecycle::Ready;
+    node.leaving = None;
+    node.kept |= why.is_some();
+    // The leader finds the fault again if it still shows.
+    node.fault = None;
+    events.record(id, EventKind::NodeDrainCancelled);
+
+    let group = node.group;
     create_slots(state);
+    if why == Some(Leave::Resize) && state.is_resizing(group) {
+        halt(state, group, &Halt::NodeKept { instance: id.clone() }, events)?;
+    }
     Ok(())
 }
 
@@ -128,8 +164,17 @@ pub fn cordon(
     if record.cordoned == cordoned {
         return Err(Rejection::CordonUnchanged { node: node.clone(), cordoned });
     }
+    if cordoned && record.is_bound_to_leave() {
+        return Err(Rejection::NodeLeaves { node: node.clone() });
+    }
+
     record.cordoned = cordoned;
     events.record(node, if cordoned { EventKind::NodeCordoned } else { EventKind::NodeUncordoned });
+    if cordoned && record.is_live() && record.leaving.take().is_some() {
+        record.lifecycle = Lifecycle::Ready;
+        events.record(node, EventKind::ReplacementCancelled);
+        create_slots(state);
+    }
     Ok(())
 }
 

@@ -3,6 +3,7 @@
 use super::{
     events::Events,
     lookup::{node_mut, slot_mut},
+    replacements::extend_drain,
     slots::unassign,
 };
 use crate::model::{
@@ -73,13 +74,10 @@ fn apply_action(
             events.record(slot, EventKind::SlotUnassigned(proof.clone()));
         }
         Action::Release { slot } | Action::Rebuild { slot } => {
+            let holder = find_running_holder(state, slot)?;
+            extend_drain(state, &holder, events.unix_ms)?;
+
             let record = slot_mut(state, slot)?;
-            if record.holder.is_none() {
-                return Err(Rejection::NoHolder { slot: slot.clone() });
-            }
-            if record.releasing {
-                return Err(Rejection::Releasing { slot: slot.clone() });
-            }
             record.releasing = true;
             record.rebuilding = matches!(action, Action::Rebuild { .. });
             let event = if record.rebuilding {
@@ -88,6 +86,12 @@ fn apply_action(
                 EventKind::SlotReleasing
             };
             events.record(slot, event);
+        }
+        Action::Restart { slot } => {
+            let node = find_running_holder(state, slot)?;
+            let generation = Generation(state.revision.0);
+            slot_mut(state, slot)?.generation = generation;
+            events.record(slot, EventKind::SlotRestarted { node, generation });
         }
         Action::AbandonVolume { slot } => {
             let record = slot_mut(state, slot)?;
@@ -100,7 +104,11 @@ fn apply_action(
             record.initialized = true;
             if record.rebuilding {
                 record.rebuilds = record.rebuilds.saturating_add(1);
-            } else if record.is_empty_disk_requested() {
+            } else {
+                // The ladder has not asked for this volume, so it begins again with it.
+                record.failures.clear();
+            }
+            if record.is_empty_disk_requested() {
                 record.rebuilds = 0;
             }
             events
@@ -124,6 +132,15 @@ fn apply_action(
         }
     }
     Ok(())
+}
+
+/// Returns the holder of a slot that has not been asked to stop.
+fn find_running_holder(state: &mut ClusterState, id: &SlotId) -> Result<NodeId, Rejection> {
+    let slot = slot_mut(state, id)?;
+    if slot.releasing {
+        return Err(Rejection::Releasing { slot: id.clone() });
+    }
+    slot.holder.clone().ok_or_else(|| Rejection::NoHolder { slot: id.clone() })
 }
 
 fn grant(

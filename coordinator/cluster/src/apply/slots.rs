@@ -20,11 +20,13 @@ pub fn request_move(
     events: &mut Events,
 ) -> Result<(), Rejection> {
     let slot = state.slots.get(id).ok_or_else(|| Rejection::NoSuchSlot(id.clone()))?;
-    let Some((from, node)) = state.holder(slot) else {
-        return Err(Rejection::NoHolder { slot: id.clone() });
-    };
-    if !node.is_live() {
-        return Err(Rejection::NodeState { node: from.clone(), lifecycle: node.lifecycle });
+    match state.holder(slot) {
+        // A slot without a holder may be waiting for an operator to give up its volume.
+        None if !empty_disk => return Err(Rejection::NoHolder { slot: id.clone() }),
+        Some((holder, node)) if !node.is_live() => {
+            return Err(Rejection::NodeState { node: holder.clone(), lifecycle: node.lifecycle });
+        }
+        _ => {}
     }
     if slot.node.is_some() {
         return Err(Rejection::SlotPerNode { slot: id.clone() });
@@ -38,10 +40,13 @@ pub fn request_move(
     if empty_disk && slot.volume.is_none() {
         return Err(Rejection::NoVolume { slot: id.clone() });
     }
-    if let Some(to) = to {
-        check_target(state, id, slot, (from, to), empty_disk)?;
+    if empty_disk && state.is_sole_server(id) {
+        return Err(Rejection::SoleServer { slot: id.clone() });
     }
-    let from = from.clone();
+    if let Some(to) = to {
+        check_target(state, id, slot, to, empty_disk)?;
+    }
+    let from = slot.holder.clone();
     events.record(
         id,
         EventKind::SlotMoveRequested { from: from.clone(), to: to.cloned(), empty_disk },
@@ -54,17 +59,17 @@ fn check_target(
     state: &ClusterState,
     id: &SlotId,
     slot: &Slot,
-    (from, to): (&NodeId, &NodeId),
+    to: &NodeId,
     empty_disk: bool,
 ) -> Result<(), Rejection> {
     let target = state.nodes.get(to).ok_or_else(|| Rejection::NoSuchNode(to.clone()))?;
-    if to == from {
+    if slot.holder.as_ref() == Some(to) {
         return Err(Rejection::AlreadyThere { slot: id.clone(), node: to.clone() });
     }
     if state.role(id).is_some_and(|role| role.group != target.group) {
         return Err(Rejection::WrongNode { slot: id.clone(), node: to.clone() });
     }
-    if target.lifecycle != Lifecycle::Ready || target.cordoned {
+    if target.lifecycle != Lifecycle::Ready || target.cordoned || target.fault.is_some() {
         return Err(Rejection::NodeUnavailable { node: to.clone() });
     }
     if let Some(volume) =
@@ -183,6 +188,8 @@ pub fn forget_volume(
     slot.volume = None;
     // The volume may have had data, so the rules for an empty disk apply to the next one.
     slot.initialized = true;
+    // The volume explains them, so they are not held against a node.
+    slot.failures.clear();
     events.record(id, EventKind::VolumeLost { volume: volume.clone() });
     Ok(())
 }
@@ -216,40 +223,6 @@ pub fn record_exit(
         events.record(id, exit.event(slot.last_exit.as_ref()));
         slot.last_exit = Some(exit.clone());
     }
-    Ok(())
-}
-
-pub fn record_hang(
-    state: &mut ClusterState,
-    id: &SlotId,
-    generation: Generation,
-    at_ms: u64,
-    events: &mut Events,
-) -> Result<(), Rejection> {
-    let slot = slot_at(state, id, generation)?;
-    let Some(holder) = slot.holder.clone() else {
-        return Err(Rejection::NoHolder { slot: id.clone() });
-    };
-    let hangs = slot.hangs.entry(holder.clone()).or_default();
-    if hangs.count > 0 && hangs.last_ms == at_ms {
-        return Err(Rejection::HangKnown { slot: id.clone() });
-    }
-    hangs.count = hangs.count.saturating_add(1);
-    hangs.last_ms = at_ms;
-    let then = slot.after_hang();
-    events.record(id, EventKind::SlotHung { node: holder, then });
-    Ok(())
-}
-
-pub fn forget_hangs(
-    state: &mut ClusterState,
-    id: &SlotId,
-    events: &mut Events,
-) -> Result<(), Rejection> {
-    if std::mem::take(&mut slot_mut(state, id)?.hangs).is_empty() {
-        return Err(Rejection::NoHangs { slot: id.clone() });
-    }
-    events.record(id, EventKind::SlotResponds);
     Ok(())
 }
 

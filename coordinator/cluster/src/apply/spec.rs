@@ -203,7 +203,9 @@ fn check_role(spec: &Spec, name: &RoleName, role: &RoleSpec) -> Result<(), SpecE
             max: role.max,
         });
     }
-    if role.membership == Membership::ZooKeeper && role.pref.is_multiple_of(2) {
+    let has_voters =
+        role.membership == Membership::ZooKeeper || (role.has_fixed_quorum() && role.pref > 0);
+    if has_voters && role.pref.is_multiple_of(2) {
         return Err(SpecError::EvenVoters { role: name.clone(), pref: role.pref });
     }
     for needed in &role.after {

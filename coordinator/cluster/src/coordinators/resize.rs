@@ -93,6 +93,9 @@ impl Running<'_> {
             let why = Halt::NoVoter { slot: member.slot };
             return Ok(Step::Propose(Command::HaltResize { group, why }));
         }
+        if self.state.repair_pause.is_some() {
+            return Err(GateReason::RepairsPaused);
+        }
         self.check_templates()?;
         let voters = self.ready_voters(leaving.map(|(_, member)| member.slot))?;
         if let Some((id, member)) = leaving {

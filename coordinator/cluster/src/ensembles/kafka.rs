@@ -49,7 +49,8 @@ fn balance(state: &ClusterState, obs: &Observations) -> Option<Reassignment> {
     for (id, slot) in state.slots.iter().filter(|(id, _)| is_broker(state, id)) {
         let stays =
             !state.is_surplus(id) && slot.retired_member.is_none() && slot.requested_move.is_none();
-        let serves = is_healthy(obs, id, slot) && kafka.registered.contains_key(&slot.member_id);
+        let serves =
+            is_healthy(state, obs, id, slot) && kafka.registered.contains_key(&slot.member_id);
         if !(stays && serves) {
             return None;
         }
@@ -124,7 +125,7 @@ impl<'a> Brokers<'a> {
         }
         let mut brokers = Self { leaving: BTreeMap::new(), staying: BTreeMap::new() };
         for (id, slot) in state.slots.iter().filter(|(id, _)| is_broker(state, id)) {
-            let serves = is_healthy(obs, id, slot);
+            let serves = is_healthy(state, obs, id, slot);
             if let Some(old) = slot.retired_member {
                 brokers
                     .leaving
@@ -184,8 +185,9 @@ pub fn find_removed(state: &ClusterState, obs: &Observations) -> Vec<Command> {
     let brokers = state.slots.iter().filter(|(id, _)| is_broker(state, id));
     let removals = brokers.filter_map(|(id, slot)| {
         let old = slot.retired_member?;
-        let done =
-            kafka.held_by(old) == 0 && !kafka.in_sync.contains(&old) && is_healthy(obs, id, slot);
+        let done = kafka.held_by(old) == 0
+            && !kafka.in_sync.contains(&old)
+            && is_healthy(state, obs, id, slot);
         done.then(|| Command::MemberRemoved { slot: id.clone(), member_id: old })
     });
     removals.collect()

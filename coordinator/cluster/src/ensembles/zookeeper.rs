@@ -7,8 +7,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    failure_detector::expired_after_ms,
-    health::{is_healthy, serving},
+    health::{service, serving},
     model::{
         ClusterState, Command, Ensemble, EnsembleMember, EventKind, Gate, GateReason, Lifecycle,
         Membership, Node, Observations, ObservedEnsemble, Phase, RoleName, Slot, SlotId,
@@ -18,6 +17,9 @@ use crate::{
 /// Versions of member lists are transaction ids: an epoch, and a counter in the lower 32 bits.
 /// Lists from members without a quorum have counters from here on (`roles/zookeeper/start.sh.j2`).
 const FIRST_WITHOUT_QUORUM: u64 = 0xf000_0000;
+
+/// Voters that run and reach each other elect a leader well within this time.
+pub const ELECTION_DEADLINE_MS: u64 = 20_000;
 
 /// One `reconfig` command of ZooKeeper.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,9 +49,8 @@ pub enum JoinMode {
     Founder,
     /// It starts as a voter that returns with its disk.
     Member,
-    /// It starts as a voter that returns with its disk at a new address, while so many voters have
-    /// moved that no quorum can commit the new addresses. Its member list replaces the one that the
-    /// others know.
+    /// It starts as a voter that returns with its disk at a new address, while no quorum can
+    /// commit that address. Its member list replaces the one that the others know.
     MemberWithoutQuorum,
     /// It starts as a new member, which observes until it is in sync and a `reconfig` makes it a
     /// voter.
@@ -86,14 +87,14 @@ struct MemberList<'a> {
 }
 
 impl<'a> MemberList<'a> {
-    /// Lists the wanted slots whose holder is ready.
+    /// Lists the wanted slots whose holder is live.
     fn placed(&self) -> impl Iterator<Item = (&'a SlotId, &'a Slot, &'a Node)> {
         let slots = self
             .state
             .slots_of(self.role)
             .filter(|(id, slot)| !slot.releasing && !self.state.is_surplus(id));
         let held = slots.filter_map(|(id, slot)| Some((id, slot, self.state.holder(slot)?.1)));
-        held.filter(|(_, _, node)| node.lifecycle == Lifecycle::Ready)
+        held.filter(|(_, _, node)| node.is_live())
     }
 
     fn change(&self, slot: &SlotId, remove: Vec<u32>, add: Vec<(u32, String)>) -> Reconfig {
@@ -290,7 +291,8 @@ pub fn choose_join_mode(state: &ClusterState, obs: &Observations, id: &SlotId) -
 /// Returns how a voter returns while no quorum can be asked. The other voters know the addresses of
 /// the recorded list. As long as a majority is still there, it will elect a leader, which commits
 /// the new address of a member that moved. Until then the moved member waits, because it would
-/// learn the old list from the others, and listen at its old address.
+/// learn the old list from the others, and listen at its old address. That wait has a deadline,
+/// because a voter that is still there may be crashing, hanging or cut off.
 fn returning_voter(
     state: &ClusterState,
     obs: &Observations,
@@ -308,20 +310,21 @@ fn returning_voter(
     }
     let voters = state.slots_of(&id.role).filter(|(_, slot)| voted(ensemble, slot));
     let stayed = voters.filter(|(_, slot)| stayed(slot)).count();
-    let is_lost = stayed <= ensemble.voters.len() / 2 && !may_have_quorum(state, obs, &id.role);
+    let is_election_overdue = state.slots_of(&id.role).all(|(member, slot)| {
+        let since_ms = obs.unhealthy_since_ms.get(member).copied().unwrap_or(obs.now_ms);
+        let is_silent = slot.holder.as_ref().is_some_and(|holder| !obs.is_heard(holder));
+        is_silent || state.is_surplus(member) || obs.elapsed_ms(since_ms) >= ELECTION_DEADLINE_MS
+    });
+
+    let expects_no_leader = stayed <= ensemble.voters.len() / 2 || is_election_overdue;
+    let is_lost = expects_no_leader && !may_have_quorum(state, obs, &id.role);
     is_lost.then_some(JoinMode::MemberWithoutQuorum)
 }
 
 /// Whether a quorum may exist although its member list could not be read: a member reports that it
-/// serves, or this leader is too new to know.
+/// serves, or the unknown members could be a majority.
 fn may_have_quorum(state: &ClusterState, obs: &Observations, role: &RoleName) -> bool {
-    let is_recent = |at_ms: u64| obs.elapsed_ms(at_ms) <= expired_after_ms(obs.lease_ms);
-    let is_heard = |slot: &Slot| {
-        let node = slot.holder.as_ref().and_then(|holder| obs.nodes.get(holder));
-        node.and_then(|node| node.last_heartbeat_ms).is_some_and(is_recent)
-    };
-    is_recent(obs.leading_since_ms)
-        || state.slots_of(role).any(|(id, slot)| is_healthy(obs, id, slot) && is_heard(slot))
+    service(state, obs, role).is_some_and(|service| service.healthy > 0 || service.may_serve)
 }
 
 /// Whether the recorded list has the slot's member as a voter. Before the list is read for the

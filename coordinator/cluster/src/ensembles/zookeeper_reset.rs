@@ -26,7 +26,7 @@ pub fn check(state: &ClusterState, obs: &Observations, id: &SlotId) -> Result<()
     if state.role(id).is_none_or(|role| role.membership != Membership::ZooKeeper) {
         return Err(ResetRefusal::NotZooKeeper);
     }
-    let cannot_load = |slot| is_damaged(state, obs, id, slot) && !is_healthy(obs, id, slot);
+    let cannot_load = |slot| is_damaged(state, obs, id, slot) && !is_healthy(state, obs, id, slot);
     if !state.slots.get(id).is_some_and(cannot_load) {
         return Err(ResetRefusal::NotDamaged);
     }
@@ -40,7 +40,7 @@ pub fn check(state: &ClusterState, obs: &Observations, id: &SlotId) -> Result<()
             let is_suspect = report.has_damaged_data && report.consecutive_exits > 0;
             matches!(report.phase, Phase::Starting | Phase::Unhealthy) && !is_suspect
         });
-        if awaits_quorum || is_healthy(obs, other, slot) {
+        if awaits_quorum || is_healthy(state, obs, other, slot) {
             survivors += 1;
         } else if !is_damaged(state, obs, other, slot) {
             return Err(ResetRefusal::VoterAbsent(other.clone()));
@@ -53,7 +53,9 @@ pub fn check(state: &ClusterState, obs: &Observations, id: &SlotId) -> Result<()
 
 /// A server passes its probe only after it has copied the leader's data, which ends its reset.
 pub fn find_finished(state: &ClusterState, obs: &Observations) -> Vec<Command> {
-    let finished =
-        state.slots.iter().filter(|(id, slot)| slot.reset.is_some() && is_healthy(obs, id, slot));
+    let finished = state
+        .slots
+        .iter()
+        .filter(|(id, slot)| slot.reset.is_some() && is_healthy(state, obs, id, slot));
     finished.map(|(id, _)| Command::FinishReset { slot: id.clone() }).collect()
 }

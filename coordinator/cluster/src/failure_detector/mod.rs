@@ -11,7 +11,6 @@
 //! ```
 
 mod brake;
-pub mod hangs;
 mod lease_timing;
 pub mod pause_detector;
 
@@ -37,12 +36,6 @@ pub struct FailureDetection {
     pub brake: Brake,
     /// Expired nodes that are not declared lost, and why.
     pub gates: Vec<Gate>,
-}
-
-/// Whether the reports of a node are current.
-pub(crate) fn has_recent_heartbeat(obs: &Observations, id: &NodeId) -> bool {
-    let heartbeat_ms = obs.nodes.get(id).and_then(|observed| observed.last_heartbeat_ms);
-    heartbeat_ms.is_some_and(|at_ms| obs.elapsed_ms(at_ms) <= suspected_after_ms(obs.lease_ms))
 }
 
 /// Whether a node has been silent for twice the time after which it is normally declared lost.
@@ -290,7 +283,8 @@ fn classify_nodes<'a>(
             summary.terminated.push(id);
             continue;
         }
-        if node.has_left(holders.contains(id)) && silent_ms(obs, observed) < TERMINATION_MS {
+        let has_left = node.is_live() && node.is_terminating() && !holders.contains(id);
+        if has_left && silent_ms(obs, observed) < TERMINATION_MS {
             continue;
         }
         let liveness = liveness_of(obs, node, observed, never_seen);
@@ -300,7 +294,7 @@ fn classify_nodes<'a>(
                 continue;
             }
             // Only a heartbeat that this leader received shows that the node has recovered.
-            if has_recent_heartbeat(obs, id) {
+            if obs.is_heard(id) {
                 summary.recovered.push(id);
             }
         }

@@ -4,14 +4,13 @@
 //! removed in two steps: the capacity is lowered, then its instance is terminated without
 //! decrement. With a decrement, a repeated call would remove a second instance.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use thiserror::Error;
 
 use super::managed::{ManagedGroup, count, list_managed};
+use crate::disruption::may_stop;
 use crate::model::{
-    ClusterState, Group, InstanceLifecycle, Leave, Node, NodeId, Observations,
-    ObservedAutoScalingGroup, Zone, joined,
+    ClusterState, InstanceLifecycle, Leave, Node, NodeId, Observations, ObservedAutoScalingGroup,
+    ReplacementPhase, Zone, joined,
 };
 
 /// A request to the Auto Scaling group `name`. It derives `Error` only to get `Display`.
@@ -24,9 +23,6 @@ pub enum Call {
     /// Terminates an instance without decrementing the desired capacity.
     #[error("terminate {instance}")]
     Terminate { name: String, instance: NodeId },
-    /// Hands an instance to the lifecycle hook. It keeps running, but AWS replaces it already.
-    #[error("begin the termination of {instance}")]
-    BeginTermination { name: String, instance: NodeId },
     /// Completes the lifecycle hook, so that the termination continues.
     #[error("let the termination of {instance} continue")]
     CompleteTermination { name: String, instance: NodeId },
@@ -39,7 +35,6 @@ impl Call {
             Self::Protect { name, .. }
             | Self::SetCapacity { name, .. }
             | Self::Terminate { name, .. }
-            | Self::BeginTermination { name, .. }
             | Self::CompleteTermination { name, .. } => name,
         }
     }
@@ -63,8 +58,6 @@ pub(super) struct Capacity<'a> {
     pub observed: &'a ObservedAutoScalingGroup,
     pub desired: u32,
     max_size: u32,
-    /// The number of leaving nodes for whose replacements the surge has no room.
-    unreplaced: u32,
 }
 
 /// The live nodes of an Auto Scaling group that still need their instances.
@@ -73,84 +66,51 @@ struct NodeCounts {
     staying: u32,
     /// This includes silent workers, which are likely to leave.
     leaving: u32,
+    /// The leaving nodes that AWS takes back within two minutes.
+    interrupted: u32,
 }
 
 impl<'a> ManagedGroup<'a> {
-    /// Gives each Auto Scaling group its share of the size, plus a surge for replacements.
+    /// Gives each Auto Scaling group its share of the size, plus one instance for each node that
+    /// leaves, up to its share of `max` and its surge. Spot notices often reach all workers at
+    /// once, so their successors do not count towards that limit.
     ///
-    /// A leaving node adds to the surge only while its replacement is missing, so AWS launches that
-    /// replacement, but launches nothing more when the node ends. All zones draw on one surge
-    /// budget, which keeps the whole group within `max` + 1 instances.
-    ///
-    /// For example, a group with size 3 and `max` 3 spans the zones a, b and c. Each zone has a
-    /// share of 1, and the surge budget is 3 + 1 - 3 = 1.
-    ///
-    /// | event                              | capacity of a | capacity of b                 |
-    /// |------------------------------------|---------------|-------------------------------|
-    /// | the node in a begins to leave      | 1 + 1         | 1                             |
-    /// | the node in b begins to leave too  | 1 + 1         | 1, because a uses the budget  |
-    /// | the replacement in a is in service | 1             | 1, because a still runs two   |
-    /// | the old instance in a has ended    | 1             | 1 + 1                         |
+    /// A leaving node adds to the capacity only while its successor is missing, so AWS launches
+    /// that successor, but launches nothing more when the node ends.
     pub(super) fn plan_capacities(self) -> Vec<Capacity<'a>> {
-        let holders = self.state.holders();
-        let surge_budget = self.spec.max.saturating_add(1).saturating_sub(self.status.size);
-        let mut surge_by_zone = self.measure_surges(&holders);
         let shares = self.spec.shares(self.status.size);
         let max_shares = self.spec.shares(self.spec.max);
+
+        let is_room_reserved = shares.iter().any(|&(zone, share)| self.awaits_room(zone, share));
 
         let mut capacities = Vec::new();
         for ((zone, share), (_, max_share)) in shares.into_iter().zip(max_shares) {
             let Some((name, observed)) = self.find_auto_scaling_group(zone) else { continue };
-            let nodes = self.count_nodes(observed, &holders);
+            let nodes = self.count_nodes(observed);
 
-            let other_zones = surge_by_zone.iter().filter(|(other, _)| **other != zone);
-            let surge_elsewhere = other_zones.map(|(_, surge)| surge).sum();
-            let available_surge = surge_budget.saturating_sub(surge_elsewhere);
-            let lacks_replacement = self.count_staying_instances(observed) < share;
-            let surge = if lacks_replacement { available_surge.min(nodes.leaving) } else { 0 };
-            surge_by_zone.entry(zone).and_modify(|current| *current = surge.max(*current));
-
-            let max_size = max_share.saturating_add(1);
-            let mut desired = (share + surge).min(max_size);
-            let mut unreplaced = if lacks_replacement { nodes.leaving - surge } else { 0 };
+            let lacks_successor = self.count_staying_instances(observed) < share;
+            let may_launch = !is_room_reserved || self.awaits_room(zone, share);
+            let successors = if lacks_successor && may_launch { nodes.leaving } else { 0 };
+            let max_size = max_share + self.spec.surge() + nodes.interrupted.min(successors);
+            let mut desired = (share + successors).min(max_size);
             if self.status.join_failed {
                 // Instances that cannot join only cost money, so one is launched at a time.
                 desired = desired.min(nodes.staying + nodes.leaving + 1);
-                unreplaced = 0;
             }
-            capacities.push(Capacity { name, observed, desired, max_size, unreplaced });
+            capacities.push(Capacity { name, observed, desired, max_size });
         }
         capacities
     }
 
-    /// Counts for each zone the instances beyond its share that exist or may be about to. AWS
-    /// limits each Auto Scaling group separately, so only this count can limit their sum.
-    fn measure_surges(self, holders: &BTreeSet<&NodeId>) -> BTreeMap<Option<&'a Zone>, u32> {
-        let mut surges = BTreeMap::new();
-        for (zone, share) in self.spec.shares(self.status.size) {
-            let Some((_, observed)) = self.find_auto_scaling_group(zone) else { continue };
+    /// Whether a zone gives up a node to make room under the quota, or has done so. Another zone's
+    /// successor must not take that room, because this zone would be left without a node.
+    fn awaits_room(self, zone: Option<&Zone>, share: u32) -> bool {
+        let Some((_, observed)) = self.find_auto_scaling_group(zone) else { return false };
+        let mut replacements = self.list_nodes(observed).filter_map(|(_, node)| node.leaving);
 
-            // A node may have joined since AWS described the group.
-            let unlisted = self.state.nodes_of(self.group).filter(|(id, node)| {
-                node.is_live() && node.is_in(zone) && !observed.instances.contains_key(*id)
-            });
-            let running = count(observed.active()) + count(unlisted);
-            let beyond_share = running.max(observed.desired).saturating_sub(share);
-
-            // A drained node may have a replacement that AWS does not list yet.
-            let drained = self
-                .list_nodes(observed)
-                .filter(|(id, node)| self.has_left(id, node, holders.contains(id)));
-            surges.insert(zone, beyond_share.max(count(drained)));
-        }
-        surges
-    }
-
-    fn find_auto_scaling_group(
-        self,
-        zone: Option<&Zone>,
-    ) -> Option<(&'a String, &'a ObservedAutoScalingGroup)> {
-        self.auto_scaling_groups().find(|(_, observed)| observed.zone.as_ref() == zone)
+        let makes_room = replacements.any(|leaving| leaving.phase >= ReplacementPhase::Vacating);
+        let has_made_room = observed.is_at_quota() && count(observed.active()) < share;
+        (makes_room || has_made_room) && self.count_staying_instances(observed) < share
     }
 
     /// Lists the nodes on the active instances of an Auto Scaling group.
@@ -161,16 +121,13 @@ impl<'a> ManagedGroup<'a> {
         observed.active().filter_map(move |(id, _)| self.state.nodes.get_key_value(id))
     }
 
-    fn count_nodes(
-        self,
-        observed: &'a ObservedAutoScalingGroup,
-        holders: &BTreeSet<&NodeId>,
-    ) -> NodeCounts {
+    fn count_nodes(self, observed: &'a ObservedAutoScalingGroup) -> NodeCounts {
         let mut counts = NodeCounts::default();
         for (id, node) in self.list_nodes(observed) {
-            if !node.is_live() || self.has_left(id, node, holders.contains(id)) {
+            if !node.is_live() || node.is_terminating() {
                 continue;
             }
+            counts.interrupted += u32::from(node.why_leaving() == Some(Leave::Spot));
             if self.needs_substitute(id, node) {
                 counts.leaving += 1;
             } else {
@@ -189,17 +146,28 @@ impl<'a> ManagedGroup<'a> {
         }))
     }
 
+    /// Whether the slots that a node could not stop may still end with it. The call can come long
+    /// after the decision, if AWS was unavailable.
+    fn may_end_slots(self, id: &NodeId) -> bool {
+        if self.state.is_paused_for(&self.state.nodes[id]) {
+            return false;
+        }
+        let mut movable = self.state.held_by(id).filter(|(_, slot)| slot.node.is_none());
+        movable.all(|(slot, _)| may_stop(self.state, self.obs, slot, &[]).is_ok())
+    }
+
     /// Lists the calls that bring one Auto Scaling group to `capacity`.
     pub(super) fn plan_calls_for(self, capacity: &Capacity<'_>) -> Vec<Call> {
-        let Capacity { name, observed, desired, max_size, unreplaced } = *capacity;
-        let holders: BTreeSet<&NodeId> = self.state.holders();
-        let has_left = |id: &NodeId, node: &Node| self.has_left(id, node, holders.contains(id));
+        let Capacity { name, observed, desired, max_size } = *capacity;
         let mut calls = Vec::new();
 
         // Lifecycle hooks come first, because the proof that a lost node is gone waits for them.
         for (id, instance) in &observed.instances {
-            let is_unused =
-                self.state.nodes.get(id).is_none_or(|node| !node.is_live() || has_left(id, node));
+            let is_unused = self
+                .state
+                .nodes
+                .get(id)
+                .is_none_or(|node| !node.is_live() || node.is_terminating());
             if instance.lifecycle == InstanceLifecycle::TerminatingWait && is_unused {
                 calls.push(Call::CompleteTermination { name: name.clone(), instance: id.clone() });
             }
@@ -219,23 +187,12 @@ impl<'a> ManagedGroup<'a> {
 
         for (id, _) in observed.active() {
             let is_due = match self.state.nodes.get(id) {
-                Some(node) => has_left(id, node),
-                None if self.is_obsolete(id) => true,
-                None => self.status.join_failed && self.has_failed_to_join(id),
+                Some(node) => node.is_live() && node.is_terminating() && self.may_end_slots(id),
+                None => self.is_given_up(id),
             };
             if is_due {
                 calls.push(Call::Terminate { name: name.clone(), instance: id.clone() });
             }
-        }
-
-        // Spot notices often reach all workers at once. The hook lasts as long as a notice, so it
-        // makes room for a replacement without taking any time from the running tasks.
-        let interrupted = self.list_nodes(observed).filter(|(id, node)| {
-            let is_working = self.group == Group::Workers && node.is_live() && !has_left(id, node);
-            is_working && node.leaving == Some(Leave::Spot)
-        });
-        for (id, _) in interrupted.take(unreplaced as usize) {
-            calls.push(Call::BeginTermination { name: name.clone(), instance: id.clone() });
         }
         calls
     }

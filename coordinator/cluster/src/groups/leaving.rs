@@ -1,20 +1,14 @@
-//! Which live nodes leave their group, and when their drain starts.
+//! Which live nodes begin to leave their group.
 
-use std::{
-    cell::LazyCell,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::collections::BTreeMap;
 
-use super::managed::{Decision, ManagedGroup};
+use super::managed::{Decision, ManagedGroup, find_unready_nodes};
 use crate::{
     driver_facts::read_running_tasks,
-    failure_detector::has_recent_heartbeat,
-    faults::find_faulty_nodes,
     health::{is_healthy, is_pod_healthy},
     model::{
-        ClusterState, Command, EventKind, ExternalText, Gate, GateReason, Group, Leave, Lifecycle,
-        Node, NodeId, Notice, Observations, Rejection, Resize, ResizeStatus, RootDisk, SlotId,
-        Symptom, Zone,
+        ClusterState, Command, EventKind, Gate, GateReason, Group, Leave, NodeId, Notice,
+        Rejection, Resize, ResizeStatus, SlotId, Zone,
     },
 };
 
@@ -44,24 +38,11 @@ pub fn check_resize(state: &ClusterState, group: Group, memory_mib: u32) -> Resu
     Ok(())
 }
 
-/// Finds the nodes that are drained or faulty, or whose per-node slots are not all healthy.
-pub(super) fn find_unready_nodes<'a>(
-    state: &'a ClusterState,
-    obs: &Observations,
-) -> BTreeSet<&'a NodeId> {
-    let unhealthy = state.slots.iter().filter(|(id, slot)| !is_healthy(obs, id, slot));
-    let drained = state.nodes.iter().filter(|(_, node)| node.lifecycle != Lifecycle::Ready);
-    // A full disk alone does not stop a node's work.
-    let mut faulty = find_faulty_nodes(state, obs);
-    faulty.retain(|_, symptom| *symptom != Symptom::DiskFull);
-
-    let unhealthy = unhealthy.filter_map(|(_, slot)| slot.node.as_ref());
-    unhealthy.chain(drained.map(|(id, _)| id)).chain(faulty.into_keys()).collect()
-}
-
 /// What removing a node costs. The fields are in order of priority, and the cheapest node leaves.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct RemovalCost {
+    is_protected: bool,
+    is_sound: bool,
     running_tasks: Option<u32>,
     sets_resize_back: bool,
     volumes: usize,
@@ -72,7 +53,9 @@ struct RemovalCost {
 impl<'a> ManagedGroup<'a> {
     pub(super) fn choose_leavers(self, decision: &mut Decision) {
         self.follow_notices(decision);
-        self.continue_leaving(decision);
+        if decision.commands.is_empty() {
+            self.continue_replacements(decision);
+        }
 
         // These choices depend on the size and on who leaves, so they wait for the next pass.
         if decision.commands.is_empty() {
@@ -111,74 +94,10 @@ impl<'a> ManagedGroup<'a> {
             };
 
             // The leader's own termination of an empty node is announced too.
-            let has_left = self.has_left(id, node, self.state.held_by(id).next().is_some());
-            if why.overrides(node.leaving) && !has_left {
+            if why.overrides(node.why_leaving()) && !node.is_terminating() {
                 decision.commands.push(Command::NodeLeaves { node: id.clone(), why });
             }
         }
-    }
-
-    /// Starts the drain of a node whose replacement is ready, and says what the others wait for.
-    fn continue_leaving(self, decision: &mut Decision) {
-        let state = self.state;
-        let tasks = read_running_tasks(self.state, self.obs);
-        let unusable = LazyCell::new(|| self.find_unusable_workers());
-
-        let leaves = |(_, node): &(&NodeId, &Node)| node.is_live() && node.leaving.is_some();
-        for (id, node) in state.nodes_of(self.group).filter(leaves) {
-            let reason = if node.lifecycle == Lifecycle::Ready {
-                if self.is_replaced(node) || unusable.contains(id) {
-                    decision.commands.push(Command::DrainReplaced { node: id.clone() });
-                    continue;
-                }
-                GateReason::ReplacementNotReady
-            } else if self.must_terminate_to_drain(id, node) {
-                GateReason::NotTerminated
-            } else {
-                match (state.held_by(id).next(), tasks.get(node.address.as_str())) {
-                    (None, _) => GateReason::NotTerminated,
-                    (_, Some(tasks)) => GateReason::TasksRunning {
-                        tasks: tasks.count,
-                        job: tasks.oldest_job.map(ExternalText::new),
-                    },
-                    (Some((slot, _)), None) => GateReason::SlotRemains { slot: slot.clone() },
-                }
-            };
-            decision.gates.push(Gate::new(id, reason));
-        }
-    }
-
-    /// Whether its Auto Scaling group has enough ready nodes without it.
-    fn is_replaced(self, node: &Node) -> bool {
-        let unready = find_unready_nodes(self.state, self.obs);
-        let mut shares = self.state.shares(self.group).into_iter();
-        let Some((zone, share)) = shares.find(|(zone, _)| node.is_in(*zone)) else { return false };
-        let staying = self.state.staying(self.group, zone);
-        let mut ready =
-            staying.iter().filter(|(id, _)| !unready.contains(id) && self.has_recent_heartbeat(id));
-
-        // Other faulty nodes wait for this one, so it must not wait for them.
-        if matches!(node.leaving, Some(Leave::Faulty(_))) && share > 0 {
-            let has_target = ready.any(|(id, _)| self.obs.root_disk(id) == RootDisk::HasRoom);
-            return has_target && staying.len() >= share as usize;
-        }
-
-        // The size of the workers includes the drained ones, which never become ready.
-        let drained = if self.group == Group::Workers { self.count_drained() } else { 0 };
-        ready.count() >= share.saturating_sub(drained) as usize
-    }
-
-    /// Finds the unready workers. They have no data and get no tasks, so they may leave first.
-    pub(super) fn find_unusable_workers(self) -> BTreeSet<&'a NodeId> {
-        if self.group == Group::Workers {
-            find_unready_nodes(self.state, self.obs)
-        } else {
-            BTreeSet::new()
-        }
-    }
-
-    pub(super) fn has_recent_heartbeat(self, id: &NodeId) -> bool {
-        has_recent_heartbeat(self.obs, id)
     }
 
     /// Makes the nodes beyond the share of a zone leave, in the order of their [`RemovalCost`].
@@ -194,7 +113,7 @@ impl<'a> ManagedGroup<'a> {
             obs.elapsed_ms(*at_ms) >= obs.lease_ms
                 && staying
                     .iter()
-                    .all(|(id, node)| node.session <= *session && self.has_recent_heartbeat(id))
+                    .all(|(id, node)| node.session <= *session && self.obs.is_heard(id))
         });
         if surplus == 0 || !is_count_reliable {
             return;
@@ -213,6 +132,8 @@ impl<'a> ManagedGroup<'a> {
         staying.sort_by_cached_key(|(id, node)| {
             let is_up_to_date = !state.is_outdated(node);
             RemovalCost {
+                is_protected: node.is_protected(),
+                is_sound: node.fault.is_none(),
                 running_tasks: tasks.get(node.address.as_str()).map(|tasks| tasks.count),
                 sets_resize_back: outdated_first && is_up_to_date,
                 volumes: volume_holders.iter().filter(|holder| *holder == id).count(),
@@ -222,7 +143,14 @@ impl<'a> ManagedGroup<'a> {
         });
 
         for (id, _) in staying.into_iter().take(surplus) {
-            decision.commands.push(Command::NodeLeaves { node: id.clone(), why: Leave::ScaleIn });
+            self.make_leave(id, Leave::ScaleIn, decision);
+        }
+    }
+
+    fn make_leave(self, id: &NodeId, why: Leave, decision: &mut Decision) {
+        match self.check_operator_allows(id, &self.state.nodes[id]) {
+            Ok(()) => decision.commands.push(Command::NodeLeaves { node: id.clone(), why }),
+            Err(reason) => decision.gates.push(Gate::new(id, reason)),
         }
     }
 
@@ -243,19 +171,20 @@ impl<'a> ManagedGroup<'a> {
         // An image may break all workers, so unusable ones go first. An unhealthy replacement still
         // blocks the next one.
         let unhealthy = self.list_unhealthy_services();
-        let unusable = self.find_unusable_workers();
-        candidates.sort_by_cached_key(|(id, _)| !unusable.contains(id));
+        candidates.sort_by_cached_key(|(id, _)| {
+            (self.state.nodes[*id].is_protected(), !self.is_unusable(id))
+        });
         let is_candidate = |id: &NodeId| candidates.iter().any(|(other, _)| *other == id);
         let only_candidates_fail = unhealthy.iter().all(|(_, node)| node.is_some_and(is_candidate));
 
         let next = candidates.iter().find(|(id, _)| {
             // The node itself may cause the failures, for example because its type is too small.
             let are_others_healthy = unhealthy.iter().all(|(_, node)| *node == Some(id));
-            are_others_healthy || (only_candidates_fail && unusable.contains(id))
+            are_others_healthy || (only_candidates_fail && self.is_unusable(id))
         });
 
         if let Some(&(id, why)) = next {
-            decision.commands.push(Command::NodeLeaves { node: id.clone(), why });
+            self.make_leave(id, why, decision);
         } else if let Some((name, _)) = unhealthy.first() {
             self.block(decision, GateReason::ServiceUnhealthy { name: name.clone() });
         } else {
@@ -263,7 +192,7 @@ impl<'a> ManagedGroup<'a> {
         }
     }
 
-    pub(super) fn is_any_leaving(self) -> bool {
+    fn is_any_leaving(self) -> bool {
         self.state.nodes_of(self.group).any(|(_, node)| node.leaving.is_some())
     }
 
@@ -280,9 +209,9 @@ impl<'a> ManagedGroup<'a> {
     }
 
     /// Whether the group has exactly its size in responsive nodes, and no instance is booting.
-    pub(super) fn is_complete(self) -> bool {
+    fn is_complete(self) -> bool {
         let nodes = || self.state.nodes_of(self.group);
-        nodes().all(|(id, node)| node.is_live() && self.has_recent_heartbeat(id))
+        nodes().all(|(id, node)| node.is_live() && self.obs.is_heard(id))
             && nodes().count() == self.status.size as usize
             && self.list_unjoined().next().is_none()
     }
@@ -312,11 +241,11 @@ impl<'a> ManagedGroup<'a> {
         let obs = self.obs;
         let is_in_group = |id: &SlotId| state.role(id).is_some_and(|role| role.group == self.group);
         let slots = state.slots.iter().filter(|(id, slot)| {
-            is_in_group(id) && !state.is_surplus(id) && !is_healthy(obs, id, slot)
+            is_in_group(id) && !state.is_surplus(id) && !is_healthy(state, obs, id, slot)
         });
 
         let pods = obs.workloads.values().flat_map(|workload| &workload.pods);
-        let pods = pods.filter(|pod| self.group == Group::Core && !is_pod_healthy(state, pod));
+        let pods = pods.filter(|pod| self.group == Group::Core && !is_pod_healthy(state, obs, pod));
 
         let slots = slots.map(|(id, slot)| (id.to_string(), slot.holder.as_ref()));
         slots.chain(pods.map(|pod| (pod.name.clone(), pod.node.as_ref()))).collect()

@@ -1,12 +1,14 @@
 //! What all decisions about one managed group share.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
+use crate::disruption::check_unprotected;
 use crate::driver_facts::read_driver_facts;
 use crate::failure_detector::is_long_silent;
+use crate::health::is_healthy;
 use crate::model::{
     ClusterState, Command, ExternalText, Gate, GateReason, Group, GroupSpec, GroupState, Lifecycle,
-    Node, NodeId, Observations, ObservedAutoScalingGroup,
+    Node, NodeId, Observations, ObservedAutoScalingGroup, Symptom, Zone,
 };
 
 /// A managed group, with everything that decisions about it read.
@@ -35,6 +37,26 @@ pub(super) fn list_managed<'a>(
     })
 }
 
+/// Finds the nodes that are drained or faulty, or whose per-node slots are not all healthy.
+pub(super) fn find_unready_nodes<'a>(
+    state: &'a ClusterState,
+    obs: &Observations,
+) -> BTreeSet<&'a NodeId> {
+    let unhealthy = state.slots.iter().filter(|(id, slot)| !is_healthy(state, obs, id, slot));
+    let mut unready: BTreeSet<_> = unhealthy.filter_map(|(_, slot)| slot.node.as_ref()).collect();
+
+    for (id, node) in &state.nodes {
+        // A full disk alone does not stop the work of a worker.
+        let is_faulty = node.fault.as_ref().is_some_and(|fault| {
+            fault.symptom != Symptom::DiskFull || node.group != Group::Workers
+        });
+        if is_faulty || node.lifecycle != Lifecycle::Ready {
+            unready.insert(id);
+        }
+    }
+    unready
+}
+
 impl<'a> ManagedGroup<'a> {
     pub(super) fn decide(self) -> Decision {
         let mut decision = Decision::default();
@@ -51,6 +73,26 @@ impl<'a> ManagedGroup<'a> {
         self,
     ) -> impl Iterator<Item = (&'a String, &'a ObservedAutoScalingGroup)> {
         self.obs.auto_scaling.iter().filter(move |(_, observed)| observed.group == self.group)
+    }
+
+    pub(super) fn find_auto_scaling_group(
+        self,
+        zone: Option<&Zone>,
+    ) -> Option<(&'a String, &'a ObservedAutoScalingGroup)> {
+        self.auto_scaling_groups().find(|(_, observed)| observed.zone.as_ref() == zone)
+    }
+
+    /// Finds the zone of a node's Auto Scaling group, and that zone's share of the size.
+    pub(super) fn find_share(self, node: &Node) -> Option<(Option<&'a Zone>, u32)> {
+        self.state.shares(self.group).into_iter().find(|(zone, _)| node.is_in(*zone))
+    }
+
+    /// Checks that no operator keeps vp from making a node leave.
+    pub(super) fn check_operator_allows(self, id: &NodeId, node: &Node) -> Result<(), GateReason> {
+        if self.state.repair_pause.is_some() {
+            return Err(GateReason::RepairsPaused);
+        }
+        check_unprotected(id, node)
     }
 
     /// Lists the instances that run but have not joined as nodes.
@@ -74,24 +116,24 @@ impl<'a> ManagedGroup<'a> {
             || (is_silent_worker && read_driver_facts(self.state, self.obs).is_some())
     }
 
-    /// Whether the instance of a leaving node can be terminated.
-    pub(super) fn has_left(self, id: &NodeId, node: &Node, holds_slots: bool) -> bool {
-        node.has_left(holds_slots) || self.must_terminate_to_drain(id, node)
-    }
-
     pub(super) fn is_overdue(self, since_ms: Option<&u64>) -> bool {
         let timeout_ms = u64::from(self.spec.timeout_s) * 1000;
         since_ms.is_some_and(|since_ms| self.obs.elapsed_ms(*since_ms) >= timeout_ms)
     }
 
-    pub(super) fn has_failed_to_join(self, id: &NodeId) -> bool {
+    /// Whether an instance that is no node is to be terminated.
+    pub(super) fn is_given_up(self, id: &NodeId) -> bool {
+        self.is_obsolete(id) || (self.status.join_failed && self.has_failed_to_join(id))
+    }
+
+    fn has_failed_to_join(self, id: &NodeId) -> bool {
         !self.state.nodes.contains_key(id)
             && self.is_overdue(self.obs.scaling.unjoined_since_ms.get(id))
             && !self.is_obsolete(id)
     }
 
     /// Whether an instance was launched before the running resize changed its launch template.
-    pub(super) fn is_obsolete(self, id: &NodeId) -> bool {
+    fn is_obsolete(self, id: &NodeId) -> bool {
         let Some(resize) = &self.status.resize else { return false };
         if !self.state.is_resizing(self.group) {
             return false;
@@ -142,15 +184,6 @@ impl<'a> ManagedGroup<'a> {
                 self.block(decision, GateReason::AwsRefuses { error: ExternalText::new(error) });
             }
         }
-    }
-}
-
-/// Keeps the running timers of `keys`, starts their missing ones, and drops all others.
-pub(super) fn reconcile_timers<K: Ord>(since_ms: &mut BTreeMap<K, u64>, keys: Vec<K>, now_ms: u64) {
-    let previous = std::mem::take(since_ms);
-    for key in keys {
-        let started_ms = previous.get(&key).copied().unwrap_or(now_ms);
-        since_ms.insert(key, started_ms);
     }
 }
 

@@ -2,14 +2,14 @@
 //! policy.
 //!
 //! ```text
-//! demand     the driver's report -> the number of workers: out at once, in after a quiet period
-//! leaving    which nodes leave: beyond the size, after a notice of AWS, or for a resize
-//! symptoms   what is wrong with nodes that send heartbeats
-//! repair     when such a faulty node leaves
-//!              | commands, recorded in Raft; then the planner drains these nodes
-//!              v
-//! calls      what to request from AWS: the capacity first, then the termination of empty nodes
-//! report     the numbers behind all this, for people
+//! demand        the driver's report -> the number of workers: out at once, in after a quiet period
+//! leaving       which nodes leave: beyond the size, after a notice of AWS, or for a resize
+//! repair        when a faulty node leaves
+//!                 | a record in Raft for each of them
+//!                 v
+//! replacements  the next phase of each record; the planner drains the nodes
+//! calls         what to request from AWS: the capacity first, then the terminations
+//! report        the numbers behind all this, for people
 //! ```
 //!
 //! A group that the spec does not name is not managed: nothing here applies to it.
@@ -19,19 +19,22 @@ mod demand;
 mod leaving;
 mod managed;
 mod repair;
+mod replacements;
 mod report;
-mod symptoms;
 
 pub use calls::{Call, plan_calls};
 pub use demand::{Demand, estimate_demand};
 pub use leaving::check_resize;
 pub use managed::Decision;
+pub use repair::{FIRST_BACKOFF_MS, MAX_REPLACEMENTS};
 pub use report::{
     FIRST_START_ALARM_DELAY_MS, GroupReport, explain, find_alarms, find_unhealthy_nodes, report,
 };
 
-use self::managed::{ManagedGroup, list_managed, reconcile_timers};
-use crate::model::{ClusterState, Gate, GateReason, NodeId, Observations, ScalingHistory};
+use self::managed::{ManagedGroup, list_managed};
+use crate::model::{
+    ClusterState, Gate, GateReason, NodeId, Observations, ScalingHistory, reconcile_timers,
+};
 
 /// Decides the next changes of all groups, and says what blocks the others.
 pub fn decide(state: &ClusterState, obs: &Observations) -> Decision {
@@ -51,21 +54,23 @@ pub fn decide(state: &ClusterState, obs: &Observations) -> Decision {
     decision
 }
 
-/// Whether a resize has overtaken an instance. If it has not joined yet, the leader terminates it.
-pub fn is_obsolete(state: &ClusterState, obs: &Observations, id: &NodeId) -> bool {
-    list_managed(state, obs).any(|managed| managed.is_obsolete(id))
+/// Whether the leader terminates an instance that has not joined, so that it must not join now.
+pub fn is_given_up(state: &ClusterState, obs: &Observations, id: &NodeId) -> bool {
+    list_managed(state, obs).any(|managed| managed.is_given_up(id))
 }
 
 /// Updates the timers on which scaling depends. The leader calls this in each pass.
 pub fn update_timers(state: &ClusterState, obs: &Observations, history: &mut ScalingHistory) {
     demand::record(state, obs, history);
-    history.symptoms = symptoms::observe_symptoms(state, obs);
 
     let mut unjoined = Vec::new();
     let mut blocked = Vec::new();
+    let mut repaired = Vec::new();
     for managed in list_managed(state, obs) {
         unjoined.extend(managed.list_unjoined().cloned());
-        managed.record_repairs(history);
+        if managed.seems_repaired() {
+            repaired.push(managed.group);
+        }
 
         let gates = managed.decide().gates;
         let problems = gates.into_iter().filter(|gate| report::is_problem(&gate.reason));
@@ -81,4 +86,5 @@ pub fn update_timers(state: &ClusterState, obs: &Observations, history: &mut Sca
 
     reconcile_timers(&mut history.unjoined_since_ms, unjoined, obs.now_ms);
     reconcile_timers(&mut history.blocked_since_ms, blocked, obs.now_ms);
+    reconcile_timers(&mut history.repaired_since_ms, repaired, obs.now_ms);
 }

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::demand::{Demand, estimate_demand};
-use super::leaving::find_unready_nodes;
-use super::managed::{ManagedGroup, count, list_managed};
-use crate::faults::find_faulty_nodes;
+use super::managed::{ManagedGroup, count, find_unready_nodes, list_managed};
+use super::repair::FAILURES_BY_CHANCE;
 use crate::health::is_healthy;
 use crate::model::{
     Alarm, AlarmKind, ClusterState, ExternalText, Gate, GateReason, Group, Lifecycle, NodeId,
@@ -52,7 +51,7 @@ pub fn find_unhealthy_nodes<'a>(
         let since_ms = obs.unhealthy_since_ms.get(*id).copied().unwrap_or(obs.now_ms);
         let is_overdue = obs.elapsed_ms(since_ms) >= FIRST_START_ALARM_DELAY_MS;
         let has_failed_probe = obs.phase(id, slot.generation) == Phase::Unhealthy;
-        !is_healthy(obs, id, slot) && (slot.initialized || has_failed_probe || is_overdue)
+        !is_healthy(state, obs, id, slot) && (slot.initialized || has_failed_probe || is_overdue)
     });
 
     // The slots of other nodes are expected to stop.
@@ -60,7 +59,8 @@ pub fn find_unhealthy_nodes<'a>(
         state.nodes.get(*id).is_some_and(|node| node.lifecycle == Lifecycle::Ready && node.stays())
     };
     let failing = failing.filter_map(|(_, slot)| slot.node.as_ref());
-    failing.chain(find_faulty_nodes(state, obs).into_keys()).filter(is_in_service).collect()
+    let faulty = state.nodes.iter().filter(|(_, node)| node.fault.is_some()).map(|(id, _)| id);
+    failing.chain(faulty).filter(is_in_service).collect()
 }
 
 /// Builds a report for each managed node group.
@@ -142,14 +142,15 @@ pub fn explain(state: &ClusterState, obs: &Observations, group: Group) -> Vec<St
     sentences
 }
 
-/// Whether a gate that lasts needs an operator. The maximum is their own choice, and a task may
-/// take hours. A node that leaves first has a gate of its own.
+/// Whether a gate that lasts needs an operator. The maximum and a pause are their own choice, and
+/// a task may take hours. The nodes that are replaced first have gates of their own.
 pub(super) fn is_problem(reason: &GateReason) -> bool {
     !matches!(
         reason,
         GateReason::AtMaximum { .. }
             | GateReason::TasksRunning { .. }
-            | GateReason::OtherNodeLeaving
+            | GateReason::ReplacementLimit { .. }
+            | GateReason::RepairsPaused
     )
 }
 
@@ -175,6 +176,13 @@ impl ManagedGroup<'_> {
             |gate: &&Gate| matches!(gate.reason, GateReason::ReplacementsFail { .. });
         if let Some(gate) = gates.iter().find(has_given_up) {
             return Some(AlarmKind::ReplacementsFail { gate: describe(gate) });
+        }
+        // The alarm lasts through each further attempt, until one has helped.
+        if let Some(series) =
+            self.status.repairs.filter(|series| series.failed > FAILURES_BY_CHANCE)
+        {
+            let gate = ExternalText::new(format!("{} new nodes were faulty too", series.failed));
+            return Some(AlarmKind::ReplacementsFail { gate });
         }
         Some(AlarmKind::GroupBlocked { gate: describe(self.find_overdue_gate(gates)?) })
     }

@@ -1,11 +1,12 @@
 //! A condition that an operator should examine.
 
-use std::{collections::BTreeMap, fmt};
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use super::{
     external_text::ExternalText,
+    fault::Symptom,
     gate::BRAKE_OFF_WHEN,
     ids::{MemberId, NodeId, SlotId},
 };
@@ -80,13 +81,10 @@ pub enum AlarmKind {
     RebuildBlocked {
         gate: ExternalText,
     },
-    /// A slot's process stops responding again and again, though it was started again and, where
-    /// possible, moved.
-    HangLoop {
-        /// How often it hung on which node.
-        hangs: BTreeMap<NodeId, u32>,
-        /// The last lines that it logged.
-        log: Vec<ExternalText>,
+    /// A slot has failed, and no further step of its repair is under way.
+    RepairFailed {
+        node: NodeId,
+        symptom: Symptom,
     },
     /// A slot's process reports a problem through its probe, for example jobs without progress.
     Reported {
@@ -171,13 +169,13 @@ impl AlarmKind {
             Self::CrashLoop { .. } => ("crash_loop", 0, 120),
             Self::Ec2Unavailable { .. } => ("ec2_unavailable", 0, 120),
             Self::GroupBlocked { .. } => ("group_blocked", 0, 0),
-            Self::HangLoop { .. } => ("hang_loop", 0, 60),
             Self::LowDisk { .. } => ("low_disk", 0, 180),
             Self::LowVolume { .. } => ("low_volume", 0, 60),
             Self::NotServing { .. } => ("not_serving", 0, 165),
             Self::PodsNotServing => ("pods_not_serving", 45, 180),
             Self::QueueStalled { .. } => ("queue_stalled", 35, 120),
             Self::RebuildBlocked { .. } => ("rebuild_blocked", 0, 60),
+            Self::RepairFailed { .. } => ("repair_failed", 45, 90),
             Self::ReplacementsFail { .. } => ("replacements_fail", 0, 60),
             Self::Reported { .. } => ("reported", 0, 60),
             Self::ResizeBlocked { .. } => ("resize_blocked", 45, 180),
@@ -218,22 +216,11 @@ impl fmt::Display for AlarmKind {
                 }
                 write!(f, "; see 'vpctl explain {slot}'")
             }
-            Self::HangLoop { hangs, log } => {
-                let hangs: Vec<String> =
-                    hangs.iter().map(|(node, count)| format!("{count} on {node}")).collect();
-                write!(
-                    f,
-                    "its process stops responding again and again ({}); \
-                     it starts again after growing pauses",
-                    hangs.join(", ")
-                )?;
-                let log: Vec<String> = log.iter().map(ToString::to_string).collect();
-                if log.is_empty() {
-                    f.write_str("; it has logged nothing")
-                } else {
-                    write!(f, "; its last log lines: {}", log.join(" | "))
-                }
-            }
+            Self::RepairFailed { node, symptom } => write!(
+                f,
+                "{} on {node}, and vp cannot repair that; 'vpctl plan' says more",
+                symptom.describe_slot()
+            ),
             Self::CrashLoop { node, exits } => write!(
                 f,
                 "its process has exited {exits} times in a row on {node}; 'vpctl explain' says how"

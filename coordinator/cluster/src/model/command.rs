@@ -10,9 +10,11 @@ use super::{
     coordinators::CoordinatorChange,
     event::EventKind,
     exit::Exit,
-    group::{Group, Halt, Launch, Leave},
+    fault::{Fault, Symptom},
+    group::{Group, Halt, Launch},
     ids::{Generation, NodeId, Revision, RoleName, Session, SlotId, VolumeId, Zone},
     node::Proof,
+    replacement::{Leave, ReplacementPhase},
     spec::Spec,
 };
 
@@ -51,12 +53,13 @@ pub enum Command {
         session: Session,
         by: String,
     },
-    /// A draining node gets no new slots, and its slots move to other nodes.
+    /// A draining node gets no new slots, and its slots move to other nodes. Ending the drain also
+    /// cancels the node's replacement.
     SetDraining {
         node: NodeId,
         draining: bool,
     },
-    /// A cordoned node gets no new slots and keeps those it has.
+    /// A cordoned node gets no new slots, keeps those it has, and is not replaced.
     SetCordoned {
         node: NodeId,
         cordoned: bool,
@@ -91,15 +94,31 @@ pub enum Command {
         work_s: u64,
         tasks: u32,
     },
-    /// The node is drained, at once or when its replacement is ready, and then terminated.
+    /// Begins the replacement of a node.
     NodeLeaves {
         node: NodeId,
         why: Leave,
     },
-    /// The replacement of a leaving node is ready, so its drain starts.
-    DrainReplaced {
+    AdvanceReplacement {
         node: NodeId,
+        phase: ReplacementPhase,
     },
+    /// The node is faulty, or sound again.
+    SetFault {
+        node: NodeId,
+        fault: Option<Fault>,
+    },
+    /// The replacements of the group's faulty nodes have helped.
+    EndRepairSeries {
+        group: Group,
+    },
+    /// An operator stops all voluntary disruption for this time.
+    PauseRepairs {
+        by: String,
+        seconds: u64,
+    },
+    ResumeRepairs,
+    ExpireRepairPause,
     /// An instance of the group has not registered in time.
     JoinFailed {
         group: Group,
@@ -160,15 +179,14 @@ pub enum Command {
         slot: SlotId,
         exit: Exit,
     },
-    /// The agent killed the slot's process because it did not respond, and starts it again. `at_ms`
-    /// is the time since the node booted.
-    SlotHung {
+    /// The slot was not healthy by its deadline.
+    SlotFailed {
         slot: SlotId,
         generation: Generation,
-        at_ms: u64,
+        symptom: Symptom,
     },
-    /// The slot has not hung for ten minutes.
-    HangsExpired {
+    /// The slot has served steadily since its failures, so they no longer count.
+    SlotRepaired {
         slot: SlotId,
     },
     /// An operator gives up the data of a ZooKeeper server (`ensembles::zookeeper_reset`).
@@ -242,8 +260,11 @@ pub enum Action {
     /// Asks the holder to stop the slot.
     #[error("release {slot}")]
     Release { slot: SlotId },
+    /// Gives the slot a new generation on the same node, whose agent stops the old process first.
+    #[error("restart {slot}")]
+    Restart { slot: SlotId },
     /// Releases a slot that is to continue with an empty disk (`planner::rebuilds`).
-    #[error("release {slot} to rebuild it: it cannot load its data")]
+    #[error("release {slot} to rebuild it from the other members")]
     Rebuild { slot: SlotId },
     #[error("abandon the volume of {slot}: it continues with an empty disk")]
     AbandonVolume { slot: SlotId },

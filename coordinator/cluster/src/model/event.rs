@@ -17,10 +17,12 @@ use super::{
     alarm::{AlarmKind, Receiver},
     exit::{End, Exit},
     external_text::ExternalText,
-    group::{Group, Halt, Launch, Leave},
+    fault::Symptom,
+    group::{Group, Halt, Launch},
     ids::{Generation, MemberId, NodeId, Revision, Session, VolumeId, Zone},
     join_refusal::JoinRefusal,
     node::Proof,
+    replacement::Leave,
 };
 
 /// The subject of events about the whole cluster.
@@ -73,6 +75,14 @@ pub enum EventKind {
     NodeDrainCancelled,
     #[error("{why}")]
     NodeLeaving { why: Leave },
+    #[error("no successor could be launched, so the node makes room for one if that is safe")]
+    ReplacementTimedOut,
+    #[error("the node stays")]
+    ReplacementCancelled,
+    #[error("{symptom}")]
+    NodeFaulty { symptom: Symptom },
+    #[error("it is no longer faulty")]
+    NodeSound,
     #[error("AWS may take the spot instance back soon; it stays until AWS says so")]
     RebalanceAdvised,
     #[error("it gets no new slots")]
@@ -111,27 +121,28 @@ pub enum EventKind {
         /// Exits before this one that have no event of their own.
         skipped: u32,
     },
-    /// The slot's process did not respond, and its node killed it.
-    #[error("its process on {node} did not respond and was killed; {then}")]
-    SlotHung { node: NodeId, then: AfterHang },
-    #[error("its process has not hung for ten minutes")]
-    SlotResponds,
+    /// The slot was not healthy by its deadline, so its repair begins or takes the next step.
+    #[error("on {node}: {}", .symptom.describe_slot())]
+    SlotFailed { node: NodeId, symptom: Symptom },
+    #[error("on {node}, generation {generation}")]
+    SlotRestarted { node: NodeId, generation: Generation },
     #[error("by {by}: it sets its data aside, and copies that of another member")]
     SlotReset { by: String },
     /// The slot's process tells of something that needs no alarm, such as discarded state.
     #[error("{text}")]
     SlotReported { generation: Generation, text: ExternalText },
-    #[error("it cannot load its data, so it stops to be rebuilt from the other members")]
+    #[error("it stops to be rebuilt from the other members")]
     SlotRebuilding,
     /// Fewer slots are wanted. A volume is kept.
     #[error("{}", kept_volume(.volume, .zone))]
     SlotRemoved { volume: Option<VolumeId>, zone: Option<Zone> },
     #[error(
-        "from {from} to {}{}",
+        "{}to {}{}",
+        source(.from),
         target(.to),
         text_if(.empty_disk, ", with an empty disk")
     )]
-    SlotMoveRequested { from: NodeId, to: Option<NodeId>, empty_disk: bool },
+    SlotMoveRequested { from: Option<NodeId>, to: Option<NodeId>, empty_disk: bool },
     #[error("{}", after_cancelled_move(.releasing))]
     SlotMoveCancelled {
         /// Its node has stopped it already, or was asked to.
@@ -200,6 +211,10 @@ pub enum EventKind {
     BrakeOff,
     #[error("by {by}, for {}: they may be declared lost", joined(.nodes))]
     BrakeReleased { by: String, nodes: Vec<NodeId> },
+    #[error("by {by}, for {seconds} s: nothing is stopped voluntarily")]
+    RepairsPaused { by: String, seconds: u64 },
+    #[error("repairs, drains and resizes continue")]
+    RepairsResumed,
 
     // The subject is one coordinator.
     #[error("{instance} as member {member}")]
@@ -233,18 +248,6 @@ pub enum EventKind {
     ApplyVersionRaised { from: u32, to: u32 },
     #[error("from a snapshot; {slots} slots continue under a new generation")]
     ClusterRestored { slots: u64 },
-}
-
-/// What follows after the process of a slot was killed because it did not respond.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum AfterHang {
-    #[error("it starts again there")]
-    Restart,
-    #[error("another start there did not help, so it is to move to another node")]
-    Move,
-    #[error("no other node has helped either, so it starts again there")]
-    Stay,
 }
 
 /// A member of a ZooKeeper ensemble and the address it is listed under.
@@ -290,6 +293,10 @@ fn kept_volume(volume: &Option<VolumeId>, zone: &Option<Zone>) -> String {
         (Some(volume), Some(zone)) => format!("its volume {volume} in {zone} is kept"),
         _ => "fewer slots are wanted".to_owned(),
     }
+}
+
+fn source(node: &Option<NodeId>) -> String {
+    node.as_ref().map(|node| format!("from {node} ")).unwrap_or_default()
 }
 
 fn target(node: &Option<NodeId>) -> &str {

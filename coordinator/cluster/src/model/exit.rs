@@ -19,6 +19,8 @@ pub enum End {
     Signal(ExternalText),
     #[error("was killed because its lease expired")]
     LeaseExpired,
+    #[error("was killed because it did not respond")]
+    Hung,
     #[error("could not be started: {0}")]
     NotStarted(ExternalText),
     #[error("ended with an unknown exit code")]

@@ -45,6 +45,14 @@ pub enum GateReason {
     #[error("the leader itself was not running a moment ago")]
     LeaderPaused { remaining_ms: u64 },
 
+    // An operator holds something back.
+    #[error("repairs are paused")]
+    RepairsPaused,
+    #[error("{node} is cordoned")]
+    NodeCordoned { node: NodeId },
+    #[error("an operator has undone the replacement of {node}")]
+    NodeKept { node: NodeId },
+
     // A slot is not taken from its node.
     #[error("{node} is lost, but an expired lease is no proof for {}", role_class(.fencing))]
     HolderNotFenced { node: NodeId, fencing: Fencing },
@@ -59,6 +67,8 @@ pub enum GateReason {
     /// Only nodes in the zone of the slot's volume can take it.
     #[error("its volume is in {zone}, where no ready node has room")]
     VolumeZoneFull { zone: Zone, remaining_ms: u64 },
+    #[error("no ready node in {zone} has room, and its volume there has the only copy of its data")]
+    OnlyCopy { slot: SlotId, zone: Zone },
     /// The data on the slot's volume may be the only copy.
     #[error("{role} has no majority, so the data on this volume may be needed")]
     RoleWithoutMajority { role: RoleName },
@@ -107,12 +117,14 @@ pub enum GateReason {
         /// The zone of the slot's volume, if it goes with the slot.
         zone: Option<Zone>,
     },
-    #[error("it is in a crash loop, as it was on every other node that can take it")]
-    CrashesEverywhere,
+    #[error("{slot} has no fresh report")]
+    NoFreshReport { slot: SlotId },
     #[error("{slot} of the same quorum is moving")]
     OtherMemberMoving { slot: SlotId },
-    #[error("{slot} of the same quorum is not healthy")]
+    #[error("{slot} of the same quorum is not known to be healthy")]
     OtherMemberUnhealthy { slot: SlotId },
+    #[error("its quorum has no majority without it")]
+    NeededForMajority,
     #[error("{under_replicated} partitions are under-replicated, {offline} are offline")]
     PartitionsNotReplicated { under_replicated: usize, offline: usize },
     #[error("{partitions} partitions would refuse writes with one replica fewer")]
@@ -122,19 +134,30 @@ pub enum GateReason {
     /// The slot's zone has at least two members of its quorum more than another zone with room.
     #[error("{zone} has fewer members, but {}", why_uneven(.has_data))]
     ZonesUneven {
+        slot: SlotId,
         /// The zone with fewer members.
         zone: Zone,
         /// The slot's data would be lost by the move.
         has_data: bool,
     },
 
-    // A slot that cannot load its data is not rebuilt.
+    // A slot that does not serve is not repaired.
+    #[error("its probe fails, but it has not missed its deadline yet")]
+    DeadlineNotReached,
+    #[error("it has failed and cannot move, but its node may not be the cause")]
+    NodeNotBlamedYet,
+    #[error("it has failed on {node}, and can run on no other node")]
+    AwaitsNewNode { node: NodeId },
+    #[error("it runs, but {} has no majority", .slot.role)]
+    AwaitsMajority { slot: SlotId },
+    #[error("{}, and another node would hardly help", .symptom.describe_slot())]
+    RepairFailed { slot: SlotId, symptom: Symptom },
     #[error("it was never healthy on this volume, so another new one would not help")]
-    NewVolumeDamaged,
+    NewVolumeDamaged { slot: SlotId },
     #[error("{slot} of the same quorum is damaged too")]
     OtherMemberDamaged { slot: SlotId },
     #[error("it was rebuilt {rebuilds} times already")]
-    RebuildLimit { rebuilds: u32 },
+    RebuildLimit { slot: SlotId, rebuilds: u32 },
     #[error("the other brokers may lack records of partition {partition}")]
     PartitionNotCopied { partition: ExternalText },
 
@@ -188,15 +211,17 @@ pub enum GateReason {
     #[error("{name} is not healthy, so no further node is replaced")]
     ServiceUnhealthy { name: String },
     #[error("{symptom}, but replacing {replaced} nodes has not helped")]
-    ReplacementsFail { symptom: Symptom, replaced: usize },
-    #[error("{symptom}, but {per_minute} nodes were replaced within a minute, which is the limit")]
-    RepairLimit { symptom: Symptom, per_minute: usize },
-    #[error("it is faulty, but another node of its group leaves first")]
-    OtherNodeLeaving,
+    ReplacementsFail { symptom: Symptom, replaced: u32 },
+    #[error("it is faulty, but {limit} other nodes of its group are being replaced")]
+    ReplacementLimit { limit: usize },
 
     // A node that leaves is not terminated.
     #[error("it leaves, but its replacement is not ready")]
     ReplacementNotReady,
+    #[error("it is faulty, and its replacement has missed its deadline")]
+    ReplacementOverdue,
+    #[error("it is faulty, but {slot} serves on it again")]
+    NodeRecovering { slot: SlotId },
     #[error("it leaves, but it still runs {}", describe_tasks(*.tasks, .job.as_ref()))]
     TasksRunning { tasks: u32, job: Option<ExternalText> },
     #[error("it leaves, but it still holds {slot}")]
@@ -238,6 +263,9 @@ impl GateReason {
             Self::LeaderPaused { remaining_ms } => {
                 format!("{remaining_ms} ms have passed without a heartbeat")
             }
+            Self::RepairsPaused => "the pause ends, or 'vpctl repair resume' ends it".to_owned(),
+            Self::NodeCordoned { node } => format!("you run 'vpctl cordon {node} --undo'"),
+            Self::NodeKept { node } => format!("you run 'vpctl drain {node}'"),
             Self::HolderNotFenced { node, .. } => {
                 format!(
                     "EC2 reports the instance as terminated, or 'vpctl gone {node}' confirms that \
@@ -252,6 +280,13 @@ impl GateReason {
             Self::VolumeZoneFull { zone, remaining_ms } => {
                 format!("a node joins in {zone}, or {remaining_ms} ms have passed")
             }
+            Self::OnlyCopy { slot, zone } => format!(
+                "a node joins in {zone}, or 'vpctl move {slot} --empty-disk' gives up the data"
+            ),
+            Self::AwaitsMajority { slot } => format!(
+                "more members run; if enough do, 'vpctl logs {slot}' shows whether this one is \
+                 broken, and 'vpctl alarms runbook below_minimum' what to do"
+            ),
             Self::RoleWithoutMajority { role } => format!("a majority of {role} is healthy"),
             Self::OtherVolumeReplaced { .. } => "that slot has moved".to_owned(),
             Self::BrokerInSync { remaining_ms: None, .. } => KAFKA_REMOVES_REPLICA.to_owned(),
@@ -291,8 +326,18 @@ impl GateReason {
                 format!("a node with room joins in {zone}, where its volume is")
             }
             Self::NoOtherNode { zone: None } => "a node with room joins".to_owned(),
-            Self::CrashesEverywhere => "a node joins, or ten minutes have passed".to_owned(),
+            Self::NoFreshReport { .. } => "its node reports it, or is declared lost".to_owned(),
+            Self::NodeNotBlamedYet => {
+                "it has failed for 30 s, EC2 answers, and all core nodes are heard".to_owned()
+            }
+            Self::AwaitsNewNode { node } => format!("{node} is replaced"),
+            Self::DeadlineNotReached => "it serves, or its deadline passes".to_owned(),
+            Self::RepairFailed { slot, .. } => format!(
+                "you have removed the cause that 'vpctl logs {slot}' shows, or a later attempt \
+                 succeeds; see 'vpctl alarms runbook repair_failed'"
+            ),
             Self::OtherMemberMoving { slot } => format!("{slot} is healthy on its new node"),
+            Self::NeededForMajority => "more members vote".to_owned(),
             Self::PartitionsNotReplicated { .. } => {
                 "every partition is fully replicated".to_owned()
             }
@@ -300,12 +345,12 @@ impl GateReason {
                 "every partition has a spare in-sync replica".to_owned()
             }
             Self::BrokerStarting => "it is healthy".to_owned(),
-            Self::ZonesUneven { has_data: true, .. } => {
-                "'vpctl move SLOT --empty-disk' moves it without its data".to_owned()
+            Self::ZonesUneven { slot, has_data: true, .. } => {
+                format!("'vpctl move {slot} --empty-disk' moves it without its data")
             }
             Self::ZonesUneven { has_data: false, .. } => "all slots are healthy".to_owned(),
-            Self::NewVolumeDamaged | Self::RebuildLimit { .. } => {
-                "you have removed the cause, and run 'vpctl move SLOT --empty-disk'".to_owned()
+            Self::NewVolumeDamaged { slot } | Self::RebuildLimit { slot, .. } => {
+                format!("you have removed the cause, and run 'vpctl move {slot} --empty-disk'")
             }
             Self::PartitionNotCopied { .. } => {
                 "its other replicas are in sync; see docs/operating/damaged-data.md".to_owned()
@@ -338,11 +383,18 @@ impl GateReason {
             Self::GroupIncomplete => "the group has its size".to_owned(),
             Self::ServiceUnhealthy { name } => format!("{name} is healthy"),
             Self::ReplacementsFail { .. } => {
-                "an operator follows `vpctl alarms runbook replacements_fail`".to_owned()
+                "a later attempt is due, or you follow 'vpctl alarms runbook replacements_fail'"
+                    .to_owned()
             }
-            Self::RepairLimit { .. } => "that minute has passed".to_owned(),
-            Self::OtherNodeLeaving => "that node is terminated".to_owned(),
+            Self::ReplacementLimit { .. } => "one of them is terminated or times out".to_owned(),
+            Self::NodeRecovering { slot } => {
+                format!("{slot} fails again, or runs steadily so that the node stays")
+            }
             Self::ReplacementNotReady => "a new node has joined and is healthy".to_owned(),
+            Self::ReplacementOverdue => {
+                "its obstacle is gone, or you follow 'vpctl alarms runbook group_blocked'"
+                    .to_owned()
+            }
             Self::NotTerminated => "EC2 reports it as terminated".to_owned(),
             Self::TasksRunning { tasks: 1, .. } => "that task has ended".to_owned(),
             Self::TasksRunning { .. } => "they have ended".to_owned(),

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::{
-    fault::{ObservedSymptom, RepairHistory, Symptom},
+    fault::RepairSeries,
     ids::{NodeId, Session, Zone},
 };
 
@@ -57,7 +57,8 @@ pub struct GroupSpec {
     pub target_s: u32,
     /// It shrinks when it has needed fewer nodes for this time.
     pub idle_s: u32,
-    /// An instance must join within this time. A gate that lasts longer is an alarm.
+    /// An instance must be launched, and must join, within this time. A gate that lasts longer is
+    /// an alarm.
     pub timeout_s: u32,
 }
 
@@ -66,6 +67,14 @@ impl GroupSpec {
     pub const DEFAULT_TARGET_S: u32 = 60;
     pub const DEFAULT_IDLE_S: u32 = 120;
     pub const DEFAULT_TIMEOUT_S: u32 = 300;
+    /// The surge of a group that spans all zones. It equals that of a group with three zones.
+    pub const EXTRA_INSTANCES: u32 = 3;
+
+    /// Returns how many instances beyond its share of `max` each Auto Scaling group may run for
+    /// replacements. Auto Scaling enforces this itself, so no stale answer can exceed it.
+    pub fn surge(&self) -> u32 {
+        if self.zones.is_empty() { Self::EXTRA_INSTANCES } else { 1 }
+    }
 
     /// Spreads `size` nodes over the zones. The first zones get the remainder.
     pub fn shares(&self, size: u32) -> Vec<(Option<&Zone>, u32)> {
@@ -86,6 +95,8 @@ pub struct GroupState {
     pub join_failed: bool,
     /// The latest resize.
     pub resize: Option<Resize>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repairs: Option<RepairSeries>,
 }
 
 /// The instance type and image of a launch template or an instance.
@@ -132,51 +143,14 @@ pub enum ResizeStatus {
 pub enum Halt {
     #[error("the new instance {instance} did not join")]
     NotJoined { instance: NodeId },
+    #[error("AWS launched no instance in place of {replaced}")]
+    NotLaunched { replaced: NodeId },
+    #[error("an operator has kept {instance}")]
+    NodeKept { instance: NodeId },
     #[error("the instance {instance} failed")]
     NodeFailed { instance: NodeId },
     #[error("the new instance of coordinator {slot} did not become a voter")]
     NoVoter { slot: u32 },
-}
-
-/// Why a live node leaves.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Leave {
-    #[error("its group gets another type or image")]
-    Resize,
-    #[error("AWS has scheduled maintenance")]
-    Maintenance,
-    #[error("its group has more nodes than it needs")]
-    ScaleIn,
-    #[error("AWS takes the spot instance back")]
-    Spot,
-    #[error("its Auto Scaling group terminates it")]
-    Terminating,
-    /// Its code is that of the symptom.
-    #[error("{0}")]
-    #[serde(untagged)]
-    Faulty(Symptom),
-}
-
-impl Leave {
-    /// Whether this reason is more urgent than the one that a node has.
-    pub fn overrides(self, current: Option<Self>) -> bool {
-        match self {
-            Self::Terminating => current != Some(Self::Terminating),
-            Self::Spot => !current.is_some_and(Self::has_deadline),
-            _ => current.is_none(),
-        }
-    }
-
-    /// Whether AWS ends the instance soon, even if its drain has not finished.
-    pub fn has_deadline(self) -> bool {
-        matches!(self, Self::Spot | Self::Terminating)
-    }
-
-    /// Whether the drain starts only when another node is ready to take its place.
-    pub fn awaits_replacement(self) -> bool {
-        matches!(self, Self::Resize | Self::Maintenance | Self::Faulty(_))
-    }
 }
 
 /// What the metadata service of an instance announces.
@@ -207,6 +181,13 @@ pub struct ObservedAutoScalingGroup {
 }
 
 impl ObservedAutoScalingGroup {
+    /// Whether a launch has failed at a quota of the account. Only the text of its activity tells.
+    pub fn is_at_quota(&self) -> bool {
+        let names_quota = |error: &String| error.contains("vCPU") || error.contains("quota");
+        self.active().count() < self.desired as usize
+            && self.error.as_ref().is_some_and(names_quota)
+    }
+
     /// Lists the instances that count for the desired capacity.
     pub fn active(&self) -> impl Iterator<Item = (&NodeId, &ObservedInstance)> {
         self.instances.iter().filter(|(_, instance)| instance.is_active())
@@ -253,6 +234,6 @@ pub struct ScalingHistory {
     pub last_join: BTreeMap<Group, (Session, u64)>,
     /// Since when the subjects of the groups' gates have been blocked.
     pub blocked_since_ms: BTreeMap<String, u64>,
-    pub symptoms: BTreeMap<NodeId, ObservedSymptom>,
-    pub repairs: BTreeMap<Group, RepairHistory>,
+    /// Since when the new nodes of a group with repairs have been sound.
+    pub repaired_since_ms: BTreeMap<Group, u64>,
 }

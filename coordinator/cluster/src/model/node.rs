@@ -5,8 +5,10 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::{
-    group::{Group, Leave},
-    ids::{NodeId, Session, Zone},
+    fault::Fault,
+    group::Group,
+    ids::{NodeId, Revision, Session, Zone},
+    replacement::{Leave, Replacement, ReplacementPhase},
 };
 
 /// A node's lifecycle state. A node that was removed is no longer in the cluster state.
@@ -48,8 +50,14 @@ pub struct Node {
     pub session: Session,
     pub lifecycle: Lifecycle,
     pub cordoned: bool,
+    /// An operator has undone its replacement. This ends with a drain or a resize.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub kept: bool,
+    /// A faulty node gets no slots, and is replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fault: Option<Fault>,
     /// Its instance is terminated when it is drained.
-    pub leaving: Option<Leave>,
+    pub leaving: Option<Replacement>,
     pub agent_version: String,
     /// This is set only if an admin confirmed the termination.
     pub confirmed_terminated_by: Option<String>,
@@ -66,9 +74,27 @@ impl Node {
         self.is_live() && self.leaving.is_none()
     }
 
-    /// Whether it is drained for good, so that its instance can be terminated.
-    pub fn has_left(&self, holds_slots: bool) -> bool {
-        self.leaving.is_some() && self.lifecycle == Lifecycle::Draining && !holds_slots
+    pub fn why_leaving(&self) -> Option<Leave> {
+        self.leaving.map(|replacement| replacement.why)
+    }
+
+    /// Whether it has left for good, so that its instance is to be terminated.
+    pub fn is_terminating(&self) -> bool {
+        self.leaving.is_some_and(|replacement| replacement.phase == ReplacementPhase::Terminating)
+    }
+
+    /// Whether it is too late for an operator to keep it.
+    pub fn is_bound_to_leave(&self) -> bool {
+        self.is_terminating() || self.why_leaving().is_some_and(Leave::is_forced)
+    }
+
+    /// Whether an operator wants vp to leave it and its slots alone.
+    pub fn is_protected(&self) -> bool {
+        self.cordoned || self.kept
+    }
+
+    pub fn joined_after(&self, revision: Revision) -> bool {
+        self.session.0 > revision.0
     }
 
     /// Whether it is in `zone`, where `None` stands for any zone.

@@ -1,10 +1,12 @@
 //! What the leader observes of the nodes and of external systems. It is kept in the leader's memory
-//! and never replicated. All times are milliseconds on the leader's monotonic clock.
+//! and never replicated. Times are milliseconds on the leader's monotonic clock, unless their
+//! name says otherwise.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     exit::Exit,
+    fault::RepairTimers,
     group::{Group, Notice, ObservedAutoScalingGroup, ScalingHistory},
     ids::{Generation, NodeId, RoleName, SlotId, VolumeId, Zone},
 };
@@ -56,7 +58,7 @@ pub struct ObservedNode {
 /// The phase of a slot's process, as its holder reported it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Phase {
-    /// The holder has reported nothing at this generation.
+    /// There is no fresh report of this generation.
     #[default]
     Unknown,
     /// The process is not started yet. It waits for its volume, a start gate or a lease.
@@ -76,12 +78,15 @@ pub enum Phase {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ObservedSlot {
+    /// When the leader received this report.
+    pub reported_ms: u64,
     pub generation: Generation,
     pub phase: Phase,
     /// How often its process has exited in a row.
     pub consecutive_exits: u32,
-    /// The last time that its process was killed because it did not respond.
-    pub hang: Option<ObservedHang>,
+    /// How often its process has been killed for not responding, with less than ten minutes in
+    /// between and since.
+    pub recent_hangs: u32,
     pub last_exit: Option<Exit>,
     /// Before its last exit, the process said that it cannot load its data.
     pub has_damaged_data: bool,
@@ -90,24 +95,6 @@ pub struct ObservedSlot {
     /// What its probe has found, by the names of the groups in the probe's pattern.
     pub facts: BTreeMap<String, String>,
 }
-
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ObservedHang {
-    /// This counts from the node's boot.
-    pub at_ms: u64,
-    /// The last lines that the process logged.
-    pub log: String,
-}
-
-/// The number of hangs of a slot, and when this leader saw it change.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct SinceHang {
-    pub hangs: u32,
-    pub since_ms: u64,
-}
-
-/// When each slot was last in a crash loop on each node (`crash_loops`).
-pub type CrashLoops = BTreeMap<SlotId, BTreeMap<NodeId, u64>>;
 
 /// The file system on a volume. In a local region, that is the host's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,6 +109,8 @@ pub struct VolumeSpace {
 pub enum ObservedVolume {
     Available,
     AttachedTo(NodeId),
+    /// EC2 reports the state `error`, but not for long enough to give the volume up.
+    Failing,
     /// EC2 answered that it does not exist, or that it has failed.
     Gone,
 }
@@ -218,6 +207,8 @@ pub struct BrakeHistory {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observations {
     pub now_ms: u64,
+    /// The wall clock, which only the deadlines in the replicated state are compared with.
+    pub unix_ms: u64,
     /// Since when this coordinator leads. It knows no heartbeats from before.
     pub leading_since_ms: u64,
     /// Since when this coordinator has been running without a pause
@@ -237,13 +228,13 @@ pub struct Observations {
     pub nodes: BTreeMap<NodeId, ObservedNode>,
     pub slots: BTreeMap<SlotId, ObservedSlot>,
     pub volumes: BTreeMap<VolumeId, ObservedVolume>,
-    /// Since when slots have been waiting for their disk (`planner::slots_waiting_for_disk`).
+    /// Since when slots have been waiting for their disk (`planner::record_disk_waits`).
     pub waiting_for_disk_since_ms: BTreeMap<SlotId, u64>,
     /// Since when wanted slots have been unhealthy (`alarms::record_unhealthy`).
     pub unhealthy_since_ms: BTreeMap<SlotId, u64>,
-    /// When slots last hung (`failure_detector::hangs::record_hangs`).
-    pub since_hang: BTreeMap<SlotId, SinceHang>,
-    pub crash_loops: CrashLoops,
+    pub repair: RepairTimers,
+    /// The leader's latest call to EC2 has failed.
+    pub is_ec2_failing: bool,
     /// This is `None` if it could not be read.
     pub zookeeper: Option<ObservedEnsemble>,
     pub kafka: Option<ObservedKafka>,
@@ -257,9 +248,28 @@ impl Observations {
         self.now_ms.saturating_sub(since_ms)
     }
 
-    /// Returns the report of a slot, unless it is of another generation.
+    /// Whether a duration has passed since a wall-clock time in the replicated state. A time far in
+    /// the future comes from a leader whose clock was wrong, and must not hold up a repair.
+    pub fn has_elapsed(&self, duration_ms: u64, since_unix_ms: u64) -> bool {
+        self.unix_ms.abs_diff(since_unix_ms) >= duration_ms
+    }
+
+    /// Whether a message of an agent still counts. It does until the node would be suspect.
+    fn is_fresh(&self, received_ms: u64) -> bool {
+        self.elapsed_ms(received_ms) <= self.lease_ms / 2
+    }
+
+    /// Whether this leader has a fresh heartbeat of a node.
+    pub fn is_heard(&self, node: &NodeId) -> bool {
+        let heartbeat_ms = self.nodes.get(node).and_then(|observed| observed.last_heartbeat_ms);
+        heartbeat_ms.is_some_and(|received_ms| self.is_fresh(received_ms))
+    }
+
+    /// Returns the report of a slot, if it is fresh and of this generation. All decisions read
+    /// reports through this, because the last report of a dead node says that all is well.
     pub fn slot(&self, slot: &SlotId, generation: Generation) -> Option<&ObservedSlot> {
-        self.slots.get(slot).filter(|report| report.generation == generation)
+        let report = self.slots.get(slot)?;
+        (report.generation == generation && self.is_fresh(report.reported_ms)).then_some(report)
     }
 
     pub fn root_disk(&self, node: &NodeId) -> RootDisk {
@@ -268,5 +278,14 @@ impl Observations {
 
     pub fn phase(&self, slot: &SlotId, generation: Generation) -> Phase {
         self.slot(slot, generation).map_or(Phase::Unknown, |report| report.phase)
+    }
+}
+
+/// Keeps the running timers of `keys`, starts their missing ones, and drops all others.
+pub(crate) fn reconcile_timers<K: Ord>(since_ms: &mut BTreeMap<K, u64>, keys: Vec<K>, now_ms: u64) {
+    let previous = std::mem::take(since_ms);
+    for key in keys {
+        let started_ms = previous.get(&key).copied().unwrap_or(now_ms);
+        since_ms.insert(key, started_ms);
     }
 }

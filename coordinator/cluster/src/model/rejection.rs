@@ -51,7 +51,7 @@ pub enum Rejection {
     OtherSession { node: NodeId, given: Session, current: Session },
     #[error("{node} is {lifecycle}: see 'vpctl nodes'")]
     NodeState { node: NodeId, lifecycle: Lifecycle },
-    #[error("{node} gets no new slots, because it is not ready or cordoned: name another node")]
+    #[error("{node} gets no new slots, because it is cordoned, faulty or not ready: name another")]
     NodeUnavailable { node: NodeId },
     #[error("{node} is {} already", cordon_state(.cordoned))]
     CordonUnchanged { node: NodeId, cordoned: bool },
@@ -63,6 +63,10 @@ pub enum Rejection {
     NothingToRelease,
     #[error("no release of the brake names {node}")]
     NotInBrakeRelease { node: NodeId },
+    #[error("a pause lasts from one second to seven days")]
+    PauseLength,
+    #[error("repairs are not paused")]
+    NotPaused,
 
     // Groups.
     #[error("the spec has no group {0}")]
@@ -71,7 +75,7 @@ pub enum Rejection {
     SizeNotAllowed { group: Group, size: u32 },
     #[error("{node} need not leave now")]
     NodeStays { node: NodeId },
-    #[error("{node} leaves its group: that cannot be undone")]
+    #[error("the instance of {node} is being terminated, which cannot be undone")]
     NodeLeaves { node: NodeId },
     #[error("no resize of {0} is at that step")]
     NoResize(Group),
@@ -85,6 +89,8 @@ pub enum Rejection {
     WrongNode { slot: SlotId, node: NodeId },
     #[error("{slot} belongs to its node, so it does not move")]
     SlotPerNode { slot: SlotId },
+    #[error("{slot} is the only server of its role, so it could not start on an empty disk")]
+    SoleServer { slot: SlotId },
     #[error("there is no slot {0}: see 'vpctl roles'")]
     NoSuchSlot(SlotId),
     #[error("{slot} is at generation {current}, not {given}")]
@@ -109,10 +115,6 @@ pub enum Rejection {
     RoleOnNode { node: NodeId, other: SlotId },
     #[error("no move of {slot} is requested")]
     NoMoveRequested { slot: SlotId },
-    #[error("this hang of {slot} is recorded already")]
-    HangKnown { slot: SlotId },
-    #[error("no hang of {slot} is recorded")]
-    NoHangs { slot: SlotId },
 
     // Volumes.
     #[error("{role} owns no volumes")]

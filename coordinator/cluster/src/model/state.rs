@@ -10,13 +10,15 @@ use serde::{Deserialize, Serialize};
 use super::{
     alarm::{NotifiedAlarm, Receiver},
     coordinators::Coordinators,
-    event::{AfterHang, Event},
+    event::Event,
     exit::Exit,
+    fault::{Failure, RepairPause},
     group::{Group, GroupState, ResizeStatus},
     ids::{Generation, NodeId, Revision, RoleName, Session, SlotId, VolumeId, Zone},
     node::{Lifecycle, Node, Proof},
+    replacement::Leave,
     requests::Requests,
-    spec::{Membership, RoleSpec, Spec},
+    spec::{Fencing, Membership, RoleSpec, Spec},
 };
 
 /// How many events the state keeps; older ones are dropped, first in first out.
@@ -52,13 +54,13 @@ pub struct Slot {
     pub proof: Option<Proof>,
     /// A move that an operator requested. It ends with the next assignment.
     pub requested_move: Option<Move>,
-    /// On which nodes its process did not respond lately (`failure_detector::hangs`).
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub hangs: BTreeMap<NodeId, Hangs>,
+    /// Its failures since it last served steadily, oldest first (`planner::ladder`).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failures: Vec<Failure>,
     /// The last recorded exit of its process. It stays when the slot moves.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_exit: Option<Exit>,
-    /// It was released because it cannot load its data. This ends with the next assignment.
+    /// It was released to get an empty disk. This ends with the next assignment.
     #[serde(default, skip_serializing_if = "is_default")]
     pub rebuilding: bool,
     /// How often it was rebuilt since an operator last gave it an empty disk.
@@ -73,43 +75,22 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// So many hangs on one node show that another start there does not help.
-pub const HANGS_THAT_MOVE: u32 = 2;
-
 impl Slot {
     /// Whether an operator has requested that it moves without its volume.
     pub fn is_empty_disk_requested(&self) -> bool {
         self.requested_move.as_ref().is_some_and(|requested| requested.empty_disk)
     }
 
-    pub fn hangs_on_holder(&self) -> Option<&Hangs> {
-        self.hangs.get(self.holder.as_ref()?)
+    /// Returns the failure of its current generation, if one is recorded.
+    pub fn current_failure(&self) -> Option<&Failure> {
+        self.failures.last().filter(|failure| failure.generation == self.generation)
     }
-
-    /// Returns what follows the last hang of its process.
-    pub fn after_hang(&self) -> AfterHang {
-        let on_holder = self.hangs_on_holder();
-        match self.hangs.len() {
-            1 if on_holder.is_some_and(|on_holder| on_holder.count >= HANGS_THAT_MOVE) => {
-                if self.node.is_some() { AfterHang::Stay } else { AfterHang::Move }
-            }
-            0 | 1 => AfterHang::Restart,
-            _ => AfterHang::Stay,
-        }
-    }
-}
-
-/// The hangs of one slot on one node.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Hangs {
-    pub count: u32,
-    /// The time of the last hang since the node booted, which tells one hang from another.
-    pub last_ms: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
-    pub from: NodeId,
+    /// This is `None` if the slot had no holder.
+    pub from: Option<NodeId>,
     /// Without a target, the slot goes to the best node other than `from`.
     pub to: Option<NodeId>,
     /// The slot moves without its volume.
@@ -154,6 +135,8 @@ pub struct ClusterState {
     pub slots: BTreeMap<SlotId, Slot>,
     pub ensembles: BTreeMap<RoleName, Ensemble>,
     pub brake_release: Option<BrakeRelease>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repair_pause: Option<RepairPause>,
     /// The alarms of which each receiver knows the beginning, but not the end.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub notified: BTreeMap<Receiver, Vec<NotifiedAlarm>>,
@@ -197,6 +180,7 @@ impl ClusterState {
             slots: self.slots.clone(),
             ensembles: self.ensembles.clone(),
             brake_release: self.brake_release.clone(),
+            repair_pause: self.repair_pause.clone(),
             apply_version: self.apply_version,
             coordinators: self.coordinators.clone(),
             notified: self.notified.clone(),
@@ -212,6 +196,17 @@ impl ClusterState {
 
     pub fn has_membership(&self, slot: &SlotId, membership: Membership) -> bool {
         self.role(slot).is_some_and(|role| role.membership == membership)
+    }
+
+    /// Whether a slot is one of several members of a quorum.
+    pub fn has_peers(&self, slot: &SlotId) -> bool {
+        let is_quorum = self.role(slot).is_some_and(|role| role.fencing == Fencing::Quorum);
+        is_quorum && self.slots_of(&slot.role).count() > 1
+    }
+
+    /// Whether a slot is the only server of ZooKeeper or Kafka, which cannot begin again.
+    pub fn is_sole_server(&self, slot: &SlotId) -> bool {
+        !self.has_peers(slot) && !self.has_membership(slot, Membership::None)
     }
 
     pub fn needs_volume(&self, slot: &SlotId) -> bool {
@@ -286,6 +281,11 @@ impl ClusterState {
     pub fn is_outdated(&self, node: &Node) -> bool {
         let resize = self.groups.get(&node.group).and_then(|group| group.resize.as_ref());
         resize.is_some_and(|resize| !resize.to.covers(&node.instance_type, &node.image))
+    }
+
+    /// Whether a pause keeps a node's slots and pods where they are. AWS's notices do not wait.
+    pub fn is_paused_for(&self, node: &Node) -> bool {
+        self.repair_pause.is_some() && !node.why_leaving().is_some_and(Leave::is_forced)
     }
 
     pub fn holders(&self) -> BTreeSet<&NodeId> {

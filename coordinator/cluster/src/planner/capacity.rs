@@ -2,22 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use crate::crash_loops::RETRY_AFTER_MS;
 use crate::model::{
-    ClusterState, GateReason, Group, Lifecycle, Node, NodeId, Observations, RoleName, RoleSpec,
-    Slot, SlotId, Zone,
+    ClusterState, Failure, GateReason, Group, Lifecycle, Node, NodeId, Observations, RoleName,
+    RoleSpec, Slot, SlotId, Zone,
 };
 
 /// The score of a node for a slot. The lowest is best, and the order of the fields is the priority.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Score {
-    /// When the role was in a crash loop on the node, if that was lately.
-    crashed_ms: Option<u64>,
+    /// The position of the slot's latest failure on the node, if it has one.
+    failure: Option<usize>,
     /// The members of the same role in the node's zone.
     same_role_in_zone: usize,
     has_full_disk: bool,
-    /// A resize will replace the node, so the slot would move again.
-    is_outdated: bool,
+    /// The node will be replaced, so the slot would move again.
+    will_leave: bool,
     /// The share of the node's memory that is assigned, per thousand.
     used_permille: u64,
     slots_held: usize,
@@ -25,11 +24,11 @@ struct Score {
 
 struct NodeCapacity<'a> {
     node: &'a Node,
+    is_heard: bool,
     has_full_disk: bool,
-    is_outdated: bool,
+    will_leave: bool,
     used_mib: u64,
     roles: Vec<&'a RoleName>,
-    crashed_ms: BTreeMap<RoleName, u64>,
 }
 
 impl NodeCapacity<'_> {
@@ -38,6 +37,8 @@ impl NodeCapacity<'_> {
         self.node.group == Group::Core
             && self.node.lifecycle == Lifecycle::Ready
             && !self.node.cordoned
+            && self.node.fault.is_none()
+            && self.is_heard
     }
 }
 
@@ -50,9 +51,24 @@ pub(crate) struct PlacementRequest<'a> {
     pub zone: Option<&'a Zone>,
     /// The node that the slot leaves. It is not chosen again.
     pub from: Option<&'a NodeId>,
+    /// The nodes of these failures are the last resort.
+    pub failures: &'a [Failure],
 }
 
-impl PlacementRequest<'_> {
+impl<'a> PlacementRequest<'a> {
+    /// Requests a node in the zone of the slot's volume, other than its holder.
+    pub fn of(state: &'a ClusterState, id: &SlotId, slot: &'a Slot) -> Option<Self> {
+        let (role, spec) = state.spec.roles.get_key_value(&id.role)?;
+        let zone = slot.volume.as_ref().map(|volume| &volume.zone);
+        Some(Self { role, spec, zone, from: slot.holder.as_ref(), failures: &slot.failures })
+    }
+
+    /// Works like [`Self::of`], but allows any zone if an operator has given up the volume.
+    pub fn for_move(state: &'a ClusterState, id: &SlotId, slot: &'a Slot) -> Option<Self> {
+        let request = Self::of(state, id, slot)?;
+        Some(Self { zone: request.zone.filter(|_| !slot.is_empty_disk_requested()), ..request })
+    }
+
     pub fn no_room(&self) -> GateReason {
         GateReason::NoRoom { role: self.role.clone(), memory_mib: self.spec.memory_mib }
     }
@@ -71,13 +87,13 @@ pub(crate) struct Capacity<'a> {
 
 impl<'a> Capacity<'a> {
     pub fn of(state: &'a ClusterState, obs: &Observations) -> Self {
-        let unused = |id, node| NodeCapacity {
+        let unused = |id, node: &'a Node| NodeCapacity {
             node,
+            is_heard: obs.is_heard(id),
             has_full_disk: obs.root_disk(id).is_full(),
-            is_outdated: state.is_outdated(node),
+            will_leave: node.leaving.is_some() || state.is_outdated(node),
             used_mib: 0,
             roles: Vec::new(),
-            crashed_ms: find_recent_crash_loops(obs, id),
         };
         let nodes = state.nodes.iter().map(|(id, node)| (id, unused(id, node))).collect();
         let mut capacity = Self { nodes };
@@ -135,11 +151,6 @@ impl<'a> Capacity<'a> {
         self.nodes.get(node).is_some_and(NodeCapacity::takes_slots)
     }
 
-    /// Whether the role was lately in a crash loop on this node.
-    pub fn has_crashed(&self, role: &RoleName, node: &NodeId) -> bool {
-        self.nodes.get(node).is_some_and(|capacity| capacity.crashed_ms.contains_key(role))
-    }
-
     pub fn fits(&self, request: &PlacementRequest<'_>, node: &NodeId) -> bool {
         let Some(capacity) = self.nodes.get(node) else { return false };
         let used_mib = capacity.used_mib.saturating_add(u64::from(request.spec.memory_mib));
@@ -161,24 +172,16 @@ impl<'a> Capacity<'a> {
                 0
             }
         };
-        let score = |capacity: &NodeCapacity<'_>| Score {
-            crashed_ms: capacity.crashed_ms.get(request.role).copied(),
+        let score = |id: &NodeId, capacity: &NodeCapacity<'_>| Score {
+            failure: request.failures.iter().rposition(|failure| failure.node == *id),
             same_role_in_zone: same_role_in_zone(&capacity.node.zone),
             has_full_disk: capacity.has_full_disk,
-            is_outdated: capacity.is_outdated,
+            will_leave: capacity.will_leave,
             used_permille: capacity.used_mib.saturating_mul(1000)
                 / u64::from(capacity.node.memory_mib.max(1)),
             slots_held: capacity.roles.len(),
         };
         let candidates = self.nodes.iter().filter(|(id, _)| self.fits(request, id));
-        candidates.min_by_key(|(_, capacity)| score(capacity)).map(|(id, _)| *id)
+        candidates.min_by_key(|(id, capacity)| score(id, capacity)).map(|(id, _)| *id)
     }
-}
-
-fn find_recent_crash_loops(obs: &Observations, node: &NodeId) -> BTreeMap<RoleName, u64> {
-    let recent = obs.crash_loops.iter().filter_map(|(slot, nodes)| {
-        let at_ms = *nodes.get(node)?;
-        (obs.elapsed_ms(at_ms) < RETRY_AFTER_MS).then(|| (slot.role.clone(), at_ms))
-    });
-    recent.collect()
 }

@@ -1,6 +1,7 @@
 //! Decides when a slot may start on an empty disk. If its volume exists, it first waits
 //! `volume_wait_ms` for a node in the zone of the volume. A move requested with `--empty-disk` and
-//! a rebuild skip this wait. A member of a quorum also waits until the others have the data.
+//! a rebuild skip this wait. A member of a quorum also waits until the others have the data,
+//! and any other slot until an operator gives its data up.
 
 use super::{
     builder::PlanBuilder,
@@ -9,7 +10,7 @@ use super::{
 };
 use crate::{
     health::{is_healthy, serving},
-    model::{Action, Fencing, GateReason, Membership, SlotId},
+    model::{Action, GateReason, Membership, SlotId},
 };
 
 impl<'a> PlanBuilder<'a> {
@@ -20,11 +21,16 @@ impl<'a> PlanBuilder<'a> {
     pub(super) fn abandons_volume(&self, vacant: &VacantSlot<'a>) -> Result<bool, GateReason> {
         let Some(volume) = &vacant.slot.volume else { return Ok(false) };
         let requested = vacant.slot.is_empty_disk_requested();
-        let is_rebuilt = vacant.slot.rebuilding
-            && check_rebuild(self.state, self.obs, vacant.id, vacant.slot).is_ok();
-        if !requested && !is_rebuilt {
+        if !requested && !self.is_rebuilt(vacant)? {
             if self.capacity.best_node(&vacant.request).is_some() {
                 return Ok(false);
+            }
+            if self.state.is_sole_server(vacant.id) {
+                return Err(GateReason::NoOtherNode { zone: Some(volume.zone.clone()) });
+            }
+            if !self.state.has_peers(vacant.id) {
+                let slot = vacant.id.clone();
+                return Err(GateReason::OnlyCopy { slot, zone: volume.zone.clone() });
             }
             if let Some(remaining_ms) = self.remaining_disk_wait_ms(vacant) {
                 return Err(GateReason::VolumeZoneFull { zone: volume.zone.clone(), remaining_ms });
@@ -32,6 +38,18 @@ impl<'a> PlanBuilder<'a> {
         }
         self.check_abandon(vacant)?;
         Ok(true)
+    }
+
+    /// Whether a slot that was released for a rebuild may still be rebuilt. A broker that ran until
+    /// its release first waits for its session to end.
+    fn is_rebuilt(&self, vacant: &VacantSlot<'a>) -> Result<bool, GateReason> {
+        if !vacant.slot.rebuilding {
+            return Ok(false);
+        }
+        match check_rebuild(self.state, self.obs, vacant.id, vacant.slot) {
+            Err(reason @ GateReason::BrokerSessionActive { .. }) => Err(reason),
+            outcome => Ok(outcome.is_ok()),
+        }
     }
 
     fn remaining_disk_wait_ms(&self, vacant: &VacantSlot<'a>) -> Option<u64> {
@@ -53,7 +71,8 @@ impl<'a> PlanBuilder<'a> {
         }
         let has_data =
             request.spec.membership != Membership::ZooKeeper || self.state.is_founded(request.role);
-        if request.spec.fencing == Fencing::Quorum && has_data {
+        let needs_peers = self.state.has_peers(vacant.id) || self.state.is_sole_server(vacant.id);
+        if needs_peers && has_data {
             if !serving(self.state, self.obs, request.role) {
                 return Err(GateReason::RoleWithoutMajority { role: request.role.clone() });
             }
@@ -102,8 +121,7 @@ impl<'a> PlanBuilder<'a> {
         let others = self.state.slots_of(vacant.request.role).filter(|(id, slot)| {
             *id != vacant.id && (slot.holder.is_some() || slot.volume.is_some())
         });
-        let mut down = others
-            .filter(|(id, slot)| self.unassigned.contains(id) || !is_healthy(self.obs, id, slot));
+        let mut down = others.filter(|(id, slot)| !is_healthy(self.state, self.obs, id, slot));
         down.next().map(|(id, _)| id)
     }
 }

@@ -14,26 +14,28 @@
 mod builder;
 mod capacity;
 mod empty_disk;
+mod ladder;
 mod member_ids;
 pub(crate) mod rebuilds;
 mod releases;
 mod volumes;
 
+pub use ladder::CORE_GRACE_MS;
 pub use volumes::{
-    VolumeUse, classify_volume, lost_volumes, slots_waiting_for_disk, slots_without_volume,
+    VolumeUse, classify_volume, lost_volumes, record_disk_waits, slots_without_volume,
 };
 
 use crate::{
     apply::try_plan,
+    disruption::scale_in_blocker,
     ensembles::zookeeper::find_waiting_voter,
-    failure_detector::hangs,
     model::{
-        Action, ClusterState, Fencing, Gate, GateReason, Lifecycle, NodeId, Observations, Plan,
-        Proof, Slot,
+        Action, ClusterState, Failure, Fencing, Gate, GateReason, Lifecycle, NodeId, Observations,
+        Plan, Proof, Slot, SlotId,
     },
 };
 use builder::PlanBuilder;
-use capacity::{PlacementRequest, VacantSlot};
+use capacity::{Capacity, PlacementRequest, VacantSlot};
 
 /// The maximum number of planning passes, including the first. Each later pass uses the state that
 /// the previous actions produce.
@@ -68,6 +70,23 @@ pub fn plan(state: &ClusterState, obs: &Observations) -> (Plan, Vec<Gate>) {
     }
     gates.sort();
     (plan, gates)
+}
+
+/// Lists the slots whose ladder has reached the replacement of their node, with their failures.
+pub(crate) fn list_slots_needing_new_node<'a>(
+    state: &'a ClusterState,
+    obs: &Observations,
+) -> Vec<(&'a SlotId, &'a Failure)> {
+    let failed = state.slots.iter().filter_map(|(id, slot)| Some((id, slot.current_failure()?)));
+    let mut failed: Vec<_> = failed.collect();
+    if !failed.is_empty() {
+        let capacity = Capacity::of(state, obs);
+        failed.retain(|(id, _)| {
+            let step = ladder::choose_step(state, obs, &capacity, id, &state.slots[*id]);
+            step == Some(ladder::Step::ReplaceNode)
+        });
+    }
+    failed
 }
 
 fn plan_once(state: &ClusterState, obs: &Observations) -> (Vec<Action>, Vec<Gate>) {
@@ -141,31 +160,22 @@ impl<'a> PlanBuilder<'a> {
 
         for (id, slot) in members.into_iter().chain(others) {
             let is_vacant = slot.holder.is_none() || self.unassigned.contains(id);
-            let Some((role_name, role)) = self
-                .state
-                .spec
-                .roles
-                .get_key_value(&id.role)
-                .filter(|_| is_vacant && !self.state.is_surplus(id))
-            else {
+            if !is_vacant || state.is_surplus(id) {
                 continue;
-            };
+            }
+            let Some(request) = PlacementRequest::of(state, id, slot) else { continue };
             if self.obs.nodes_joining && slot.generation.0 == 0 {
                 self.gates.push(Gate::new(id, GateReason::NodesJoining));
                 continue;
             }
-            let zone = slot.volume.as_ref().map(|volume| &volume.zone);
-            let vacant = VacantSlot {
-                id,
-                slot,
-                request: PlacementRequest { role: role_name, spec: role, zone, from: None },
-            };
+            let vacant =
+                VacantSlot { id, slot, request: PlacementRequest { from: None, ..request } };
             match self.place(&vacant) {
                 Ok(Placement { abandon_volume, node, member_id }) => {
                     if abandon_volume {
                         self.actions.push(Action::AbandonVolume { slot: id.clone() });
                     }
-                    self.capacity.take(role_name, role, node);
+                    self.capacity.take(request.role, request.spec, node);
                     self.actions.push(Action::Assign {
                         slot: id.clone(),
                         node: node.clone(),
@@ -198,27 +208,20 @@ impl<'a> PlanBuilder<'a> {
 
     /// Prefers the node that an operator named, and then any but the one that the slot has left.
     fn choose_node(&self, slot: &'a Slot, request: &PlacementRequest<'a>) -> Option<&'a NodeId> {
-        let Some(requested) = &slot.requested_move else {
-            let other = hangs::node_to_avoid(slot).and_then(|left| {
-                self.capacity.best_node(&PlacementRequest { from: Some(left), ..*request })
-            });
-            let other = other.filter(|node| !self.capacity.has_crashed(request.role, node));
-            return other.or_else(|| self.capacity.best_node(request));
-        };
+        let Some(requested) = &slot.requested_move else { return self.capacity.best_node(request) };
         if let Some((to, _)) =
             requested.to.as_ref().and_then(|to| self.state.nodes.get_key_value(to))
             && self.capacity.fits(request, to)
         {
             return Some(to);
         }
-        let other = PlacementRequest { from: Some(&requested.from), ..*request };
+        let other = PlacementRequest { from: requested.from.as_ref(), ..*request };
         self.capacity.best_node(&other).or_else(|| self.capacity.best_node(request))
     }
 
     /// Asks holders to stop slots that are to move or to be removed.
     fn release(&mut self) {
-        let (releases, gates) =
-            releases::plan_releases(self.state, self.obs, &self.unassigned, &mut self.capacity);
+        let (releases, gates) = releases::plan_releases(self.state, self.obs, &mut self.capacity);
         self.gates.extend(gates);
         self.actions.extend(releases);
     }
@@ -231,7 +234,7 @@ impl<'a> PlanBuilder<'a> {
             {
                 continue;
             }
-            match releases::scale_in_blocker(self.state, self.obs, id, slot) {
+            match scale_in_blocker(self.state, self.obs, id, slot) {
                 Some(reason) => self.gates.push(Gate::new(id, reason)),
                 None => self.actions.push(Action::RemoveSlot { slot: id.clone() }),
             }

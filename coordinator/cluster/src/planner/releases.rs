@@ -7,8 +7,7 @@
 //! |---|---|---|---|
 //! | drain | the node is draining | release, assign elsewhere; one by one | `vpctl drain --undo` |
 //! | move | `Slot::requested_move` | release, (abandon the volume,) assign | `vpctl move --undo` |
-//! | hang | `Slot::hangs` | release, assign elsewhere | ten minutes without a hang |
-//! | crash loop | the agent's report | release, assign elsewhere | a start that succeeds |
+//! | repair | `Slot::failures` | a step of the `ladder` | a start that succeeds |
 //! | scale in | slots above `pref` | leave the role's quorum, release, remove | `vpctl scale` |
 //! | per-node | the node is not ready | release after all others, remove | `vpctl drain --undo` |
 //! | scale out | slots without a holder | assign, observe, vote (`ensembles`) | `vpctl scale` |
@@ -16,102 +15,149 @@
 //! | rebuild | `Slot::rebuilding` | release, abandon the volume, assign | a second failure |
 //! | spread | zones differ by two members or more | release, assign; only slots without data | - |
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use super::{
     capacity::{Capacity, PlacementRequest},
+    ladder::{self, Step},
     rebuilds::check_rebuild,
 };
 use crate::{
-    crash_loops,
-    ensembles::zookeeper::{awaits_vote, find_waiting_voter},
-    health::{is_damaged, is_healthy},
+    disruption::{check_unprotected, is_down, may_stop, scale_in_blocker},
+    ensembles::zookeeper::find_waiting_voter,
+    health::{is_damaged, is_healthy, service},
     model::{
-        Action, AfterHang, ClusterState, Fencing, Gate, GateReason, Leave, Lifecycle, Membership,
-        Node, NodeId, Observations, Phase, RoleName, Slot, SlotId,
+        Action, ClusterState, Fencing, Gate, GateReason, Lifecycle, NodeId, Observations, Phase,
+        ReplacementPhase, Slot, SlotId,
     },
+    symptoms::{awaits_majority, is_out_of_service},
 };
 
 /// The role whose nodes run pods.
 const KUBELET: &str = "kubelet";
 
-/// Returns the slots to release now, and what blocks the others. Of a quorum, only one member moves
-/// at a time, and only while the others are healthy. The `unassigned` slots lose their holder in
-/// this plan.
+/// Returns the actions that stop slots now, and what blocks the others.
 pub(super) fn plan_releases<'a>(
     state: &'a ClusterState,
     obs: &Observations,
-    unassigned: &BTreeSet<&'a SlotId>,
     capacity: &mut Capacity<'a>,
 ) -> (Vec<Action>, Vec<Gate>) {
     let mut planner = ReleasePlanner {
         state,
         obs,
-        member_health: MemberHealth::of(state, obs, unassigned),
         capacity,
-        releases: Vec::new(),
+        stopping: Vec::new(),
+        actions: Vec::new(),
         gates: Vec::new(),
     };
     planner.reserve_capacity_for_pending_moves();
-    let mut rebuilds = BTreeSet::new();
+
     for (id, slot) in &state.slots {
-        let Some((holder, node)) =
-            state.holder(slot).filter(|_| !slot.releasing && !unassigned.contains(id))
-        else {
-            continue;
-        };
         // The agent of a lost node can open no session, so it is not asked to stop anything. If it
         // was asked before, its report still counts while the old session is open.
-        if !node.is_live() {
+        let Some((holder, _)) = state.holder(slot).filter(|(_, node)| node.is_live()) else {
             continue;
-        }
-        let lost_disk = state.needs_volume(id) && slot.volume.is_none() && slot.initialized;
-        if lost_disk || find_waiting_voter(state, obs, id, slot).is_some() {
-            planner.releases.push(id);
-        } else if state.is_surplus(id) {
-            planner.release_surplus(id, slot);
-        } else if planner.release_for_rebuild(id, slot, holder) {
-            rebuilds.insert(id);
-        } else if node.lifecycle == Lifecycle::Draining
-            || slot.requested_move.is_some()
-            || slot.after_hang() == AfterHang::Move
-        {
-            planner.release_for_move(id, slot, holder);
-        } else if crash_loops::should_move(state, obs, id, slot) {
-            planner.release_crashing(id, slot, holder);
+        };
+        if let Err(reason) = planner.plan_slot(id, slot, holder) {
+            planner.gates.push(Gate::new(id, reason));
         }
     }
     planner.spread();
-    let ReleasePlanner { releases, gates, .. } = planner;
-    let actions = releases.into_iter().cloned().map(|slot| {
-        if rebuilds.contains(&slot) { Action::Rebuild { slot } } else { Action::Release { slot } }
-    });
-    (actions.collect(), gates)
+    (planner.actions, planner.gates)
 }
 
 struct ReleasePlanner<'a, 'b> {
     state: &'a ClusterState,
     obs: &'b Observations,
-    member_health: MemberHealth<'a>,
     capacity: &'b mut Capacity<'a>,
-    releases: Vec<&'a SlotId>,
+    /// The slots that `actions` stop.
+    stopping: Vec<&'a SlotId>,
+    actions: Vec<Action>,
     gates: Vec<Gate>,
 }
 
 impl<'a> ReleasePlanner<'a, '_> {
-    fn build_request(&self, id: &'a SlotId, slot: &'a Slot) -> Option<PlacementRequest<'a>> {
-        let (role, spec) = self.state.spec.roles.get_key_value(&id.role)?;
-        let empty_disk = slot.is_empty_disk_requested();
-        let zone = slot.volume.as_ref().filter(|_| !empty_disk).map(|volume| &volume.zone);
-        Some(PlacementRequest { role, spec, zone, from: slot.holder.as_ref() })
+    fn plan_slot(
+        &mut self,
+        id: &'a SlotId,
+        slot: &'a Slot,
+        holder: &'a NodeId,
+    ) -> Result<(), GateReason> {
+        let state = self.state;
+        if slot.releasing {
+            return self.repair(id, slot, holder);
+        }
+
+        // These stops are not voluntary, because the slot cannot run where it is.
+        let has_lost_disk = state.needs_volume(id) && slot.volume.is_none() && slot.initialized;
+        if has_lost_disk || find_waiting_voter(state, self.obs, id, slot).is_some() {
+            self.stopping.push(id);
+            self.actions.push(Action::Release { slot: id.clone() });
+            return Ok(());
+        }
+        if state.is_surplus(id) {
+            return self.release_surplus(id, slot);
+        }
+
+        // A slot that is to move and cannot may still be repaired where it is.
+        let is_draining = state.nodes[holder].lifecycle == Lifecycle::Draining;
+        if is_draining || slot.requested_move.is_some() {
+            match self.release_for_move(id, slot, holder) {
+                Ok(()) => return Ok(()),
+                Err(reason) => self.gates.push(Gate::new(id, reason)),
+            }
+        }
+        self.repair(id, slot, holder)
+    }
+
+    /// Adds an action that stops a slot voluntarily, if the slot may stop.
+    fn stop(&mut self, id: &'a SlotId, action: Action) -> Result<(), GateReason> {
+        may_stop(self.state, self.obs, id, &self.stopping)?;
+        self.stopping.push(id);
+        self.actions.push(action);
+        Ok(())
+    }
+
+    /// Takes the next step for a slot that does not serve, or says what it waits for.
+    fn repair(
+        &mut self,
+        id: &'a SlotId,
+        slot: &'a Slot,
+        holder: &'a NodeId,
+    ) -> Result<(), GateReason> {
+        let ReleasePlanner { state, obs, .. } = *self;
+        let step = self
+            .find_step_for_damage(id, slot)
+            .or_else(|| ladder::choose_step(state, obs, self.capacity, id, slot));
+        let Some(step) = step else { return explain_failing_probe(state, obs, id, slot) };
+
+        check_unprotected(holder, &state.nodes[holder])?;
+        match step {
+            Step::Restart => self.stop(id, Action::Restart { slot: id.clone() }),
+            Step::Move => self.release_for_move(id, slot, holder),
+            Step::Rebuild => self.release_for_rebuild(id, slot, holder),
+            Step::ReplaceNode => Err(GateReason::AwaitsNewNode { node: holder.clone() }),
+            Step::Wait(reason) => Err(reason),
+        }
+    }
+
+    /// A member that cannot load its data is rebuilt at once, because no other step would help.
+    fn find_step_for_damage(&self, id: &SlotId, slot: &Slot) -> Option<Step> {
+        let phase = self.obs.phase(id, slot.generation);
+        let is_due = is_damaged(self.state, self.obs, id, slot) && phase != Phase::Healthy;
+        if !is_due || slot.releasing || slot.is_empty_disk_requested() {
+            return None;
+        }
+
+        match check_rebuild(self.state, self.obs, id, slot) {
+            Err(reason) => Some(Step::Wait(reason)),
+            // A start that is under way may succeed, because somebody may have repaired the data.
+            Ok(()) => (phase == Phase::Backoff).then_some(Step::Rebuild),
+        }
     }
 
     fn reserve_capacity_for_pending_moves(&mut self) {
         for (id, slot) in self.state.slots.iter().filter(|(_, slot)| slot.releasing) {
-            let Some(request) = self.build_request(id, slot).filter(|_| !self.state.is_surplus(id))
-            else {
-                continue;
-            };
+            let request = PlacementRequest::for_move(self.state, id, slot);
+            let Some(request) = request.filter(|_| !self.state.is_surplus(id)) else { continue };
             if let Some(target) = self.choose_target(slot, &request) {
                 self.capacity.take(request.role, request.spec, target);
             }
@@ -125,88 +171,71 @@ impl<'a> ReleasePlanner<'a, '_> {
         }
     }
 
-    /// Releases a slot that cannot load its data, if it may be rebuilt. Returns whether it did.
-    fn release_for_rebuild(&mut self, id: &'a SlotId, slot: &'a Slot, holder: &NodeId) -> bool {
-        let phase = self.obs.phase(id, slot.generation);
-        let is_due = is_damaged(self.state, self.obs, id, slot) && phase != Phase::Healthy;
-        if !is_due || slot.is_empty_disk_requested() {
-            return false;
+    fn release_for_rebuild(
+        &mut self,
+        id: &'a SlotId,
+        slot: &'a Slot,
+        holder: &NodeId,
+    ) -> Result<(), GateReason> {
+        let Some(request) = PlacementRequest::of(self.state, id, slot) else { return Ok(()) };
+        let anywhere = PlacementRequest { zone: None, ..request };
+        if !self.capacity.takes_slots(holder) && self.capacity.best_node(&anywhere).is_none() {
+            return Err(GateReason::NoOtherNode { zone: None });
         }
-
-        let Some(request) = self.build_request(id, slot) else { return false };
-        let has_node = self.capacity.takes_slots(holder)
-            || self.capacity.best_node(&PlacementRequest { zone: None, ..request }).is_some();
-        let no_node = (!has_node).then_some(GateReason::NoOtherNode { zone: None });
-        if let Some(reason) = check_rebuild(self.state, self.obs, id, slot).err().or(no_node) {
-            self.gates.push(Gate::new(id, reason));
-            return false;
-        }
-
-        // A start that is under way may succeed, because somebody may have repaired the data.
-        if phase != Phase::Backoff {
-            return false;
-        }
-        self.releases.push(id);
-        true
+        self.stop(id, Action::Rebuild { slot: id.clone() })
     }
 
     /// Whether an operator wants an empty disk for a failing slot, which its own node can provide.
     fn may_stay(&self, id: &SlotId, slot: &Slot, holder: &NodeId) -> bool {
         let is_anywhere = slot.requested_move.as_ref().is_some_and(|wanted| wanted.to.is_none());
-        let fails =
-            matches!(self.obs.phase(id, slot.generation), Phase::Backoff | Phase::Unhealthy);
+        let fails = self.obs.phase(id, slot.generation) == Phase::Unhealthy
+            || is_down(self.state, self.obs, id, slot);
         slot.is_empty_disk_requested() && is_anywhere && fails && self.capacity.takes_slots(holder)
     }
 
-    /// Moves a slot that is in a crash loop, unless it has lately failed on the other nodes too.
-    fn release_crashing(&mut self, id: &'a SlotId, slot: &'a Slot, holder: &'a NodeId) {
-        let target =
-            self.build_request(id, slot).and_then(|request| self.capacity.best_node(&request));
-        if target.is_some_and(|target| self.capacity.has_crashed(&id.role, target)) {
-            self.gates.push(Gate::new(id, GateReason::CrashesEverywhere));
-        } else {
-            self.release_for_move(id, slot, holder);
-        }
-    }
-
     /// Releases a slot only if another node can take it. Otherwise it would be stopped for nothing.
-    fn release_for_move(&mut self, id: &'a SlotId, slot: &'a Slot, holder: &'a NodeId) {
-        if let Some(reason) = self.blocked_by(id, slot) {
-            self.gates.push(Gate::new(id, reason));
-            return;
-        }
-        let Some(request) = self.build_request(id, slot) else { return };
+    fn release_for_move(
+        &mut self,
+        id: &'a SlotId,
+        slot: &'a Slot,
+        holder: &'a NodeId,
+    ) -> Result<(), GateReason> {
+        may_stop(self.state, self.obs, id, &self.stopping)?;
+        let Some(request) = PlacementRequest::for_move(self.state, id, slot) else { return Ok(()) };
+
         // A slot of a draining node goes to any node if the requested one cannot take it.
-        let draining =
-            self.state.nodes.get(holder).is_some_and(|node| node.lifecycle == Lifecycle::Draining);
-        let target = self.choose_target(slot, &request);
-        let needs_no_target =
-            || self.may_stay(id, slot, holder) || self.makes_way_for_replacement(holder);
-        if target.is_none() && needs_no_target() {
-            self.releases.push(id);
-            return;
+        let mut target = self.choose_target(slot, &request);
+        if target.is_none() && self.state.nodes[holder].lifecycle == Lifecycle::Draining {
+            target = self.find_drain_target(slot, &request);
         }
-        let fallback = || if draining { self.find_drain_target(slot, &request) } else { None };
-        let Some(target) = target.or_else(fallback) else {
-            let reason =
-                match slot.requested_move.as_ref().and_then(|requested| requested.to.as_ref()) {
-                    Some(to) => GateReason::TargetFull { target: to.clone() },
-                    None => GateReason::NoOtherNode { zone: request.zone.cloned() },
-                };
-            self.gates.push(Gate::new(id, reason));
-            return;
-        };
-        self.capacity.take(request.role, request.spec, target);
-        self.releases.push(id);
+
+        if let Some(target) = target {
+            self.capacity.take(request.role, request.spec, target);
+        } else if !self.may_stay(id, slot, holder) && !self.may_vacate(holder) {
+            let requested = slot.requested_move.as_ref().and_then(|wanted| wanted.to.clone());
+            return Err(match requested {
+                Some(target) => GateReason::TargetFull { target },
+                None => GateReason::NoOtherNode { zone: request.zone.cloned() },
+            });
+        }
+        self.stop(id, Action::Release { slot: id.clone() })
     }
 
-    /// Whether a node's slots stop without a target, so that its replacement can launch. That helps
-    /// only if all of them may stop.
-    fn makes_way_for_replacement(&self, holder: &'a NodeId) -> bool {
-        let may_stop = |(id, slot): (&'a SlotId, &Slot)| {
-            slot.releasing || self.releases.contains(&id) || self.blocked_by(id, slot).is_none()
+    /// Whether a node's slots stop without a target, so that its successor can be launched. That
+    /// helps only if all of them may stop, and is safe only if no service ends with them.
+    fn may_vacate(&self, holder: &'a NodeId) -> bool {
+        let ReleasePlanner { state, obs, .. } = *self;
+        let is_dispensable = |(id, slot): (&'a SlotId, &Slot)| {
+            if slot.node.is_some() || slot.releasing || self.stopping.contains(&id) {
+                return true;
+            }
+            let has_spare = service(state, obs, &id.role).is_some_and(|role| role.tolerates > 0);
+            (has_spare || is_down(state, obs, id, slot))
+                && may_stop(state, obs, id, &self.stopping).is_ok()
         };
-        lacks_surge(self.state, holder) && self.state.held_by(holder).all(may_stop)
+
+        let phase = state.nodes[holder].leaving.map(|replacement| replacement.phase);
+        phase == Some(ReplacementPhase::Vacating) && state.held_by(holder).all(is_dispensable)
     }
 
     /// A stranded member may stop for a node in another zone. Like the member of a dead node, it
@@ -224,7 +253,7 @@ impl<'a> ReleasePlanner<'a, '_> {
     fn is_stranded(&self, slot: &Slot, request: &PlacementRequest<'a>) -> bool {
         let state = self.state;
         let Some((_, node)) = state.holder(slot) else { return false };
-        let awaits_drain = node.leaving.is_some_and(|why| !why.has_deadline());
+        let awaits_drain = node.why_leaving().is_some_and(|why| !why.is_forced());
         if !awaits_drain || request.spec.fencing != Fencing::Quorum {
             return false;
         }
@@ -239,19 +268,15 @@ impl<'a> ReleasePlanner<'a, '_> {
     }
 
     /// Releases a surplus slot when its own quorum does not need it any more.
-    fn release_surplus(&mut self, id: &'a SlotId, slot: &'a Slot) {
-        if self.state.is_role_removed(id) {
-            self.releases.push(id);
-            return;
-        }
-
+    fn release_surplus(&mut self, id: &'a SlotId, slot: &'a Slot) -> Result<(), GateReason> {
         let blocker = match &slot.node {
+            _ if self.state.is_role_removed(id) => None,
             Some(node) => self.find_dependent(node).map(|name| GateReason::NodeInUse { name }),
             None => scale_in_blocker(self.state, self.obs, id, slot),
         };
-        match blocker.or_else(|| self.blocked_by(id, slot)) {
-            Some(reason) => self.gates.push(Gate::new(id, reason)),
-            None => self.releases.push(id),
+        match blocker {
+            Some(reason) => Err(reason),
+            None => self.stop(id, Action::Release { slot: id.clone() }),
         }
     }
 
@@ -267,47 +292,10 @@ impl<'a> ReleasePlanner<'a, '_> {
         slot.map(|(id, _)| id.to_string()).or(pod)
     }
 
-    fn blocked_by(&self, id: &'a SlotId, slot: &Slot) -> Option<GateReason> {
-        let role = self.state.role(id)?;
-        if role.fencing != Fencing::Quorum {
-            return None;
-        }
-        if let Some(other) = self.releases.iter().find(|other| other.role == id.role) {
-            return Some(GateReason::OtherMemberMoving { slot: (*other).clone() });
-        }
-        if let Some(other) = self.member_health.other_unhealthy(id) {
-            return Some(GateReason::OtherMemberUnhealthy { slot: other.clone() });
-        }
-        if role.membership == Membership::Kafka { self.blocked_by_kafka(id, slot) } else { None }
-    }
-
-    /// Checks whether a live broker may stop (docs/operating/roles/kafka.md, rules 4 and 6).
-    fn blocked_by_kafka(&self, id: &SlotId, slot: &Slot) -> Option<GateReason> {
-        let Some(kafka) = &self.obs.kafka else { return Some(GateReason::KafkaUnreadable) };
-        // Stopping a broker changes nothing if it does not run and is in no in-sync set.
-        if self.obs.phase(id, slot.generation) == Phase::Backoff
-            && !kafka.in_sync.contains(&slot.member_id)
-        {
-            return None;
-        }
-        if kafka.offline + kafka.under_replicated > 0 {
-            return Some(GateReason::PartitionsNotReplicated {
-                under_replicated: kafka.under_replicated,
-                offline: kafka.offline,
-            });
-        }
-        if kafka.at_min_in_sync > 0 {
-            return Some(GateReason::PartitionsAtMinimum { partitions: kafka.at_min_in_sync });
-        }
-        (self.obs.phase(id, slot.generation) == Phase::Starting)
-            .then_some(GateReason::BrokerStarting)
-    }
-
     /// Moves a member of a quorum to another zone if its zone has two members more. Only a member
     /// without data moves, one at a time, and only while everything is healthy.
     fn spread(&mut self) {
-        let idle =
-            self.releases.is_empty() && self.state.slots.values().all(|slot| !slot.releasing);
+        let ReleasePlanner { state, obs, .. } = *self;
         for (role, spec) in self
             .state
             .spec
@@ -319,7 +307,8 @@ impl<'a> ReleasePlanner<'a, '_> {
             let Some(fewest) = members.values().min().copied() else { continue };
             let uneven = |slot: &Slot| {
                 self.state.holder(slot).is_some_and(|(_, node)| {
-                    members.get(&node.zone).is_some_and(|count| *count >= fewest + 2)
+                    let count = members.get(&node.zone).copied().unwrap_or(0);
+                    count >= fewest + 2 && !node.is_protected()
                 })
             };
             // The highest index moves, so that all coordinators choose the same slot.
@@ -328,8 +317,7 @@ impl<'a> ReleasePlanner<'a, '_> {
             else {
                 continue;
             };
-            let Some(request) = self
-                .build_request(id, slot)
+            let Some(request) = PlacementRequest::of(state, id, slot)
                 .map(|request| PlacementRequest { zone: None, ..request })
             else {
                 continue;
@@ -342,110 +330,34 @@ impl<'a> ReleasePlanner<'a, '_> {
                 continue;
             };
             let has_data = spec.volume && slot.initialized;
-            let reason = if has_data || !idle || self.member_health.any_unhealthy() {
-                Some(GateReason::ZonesUneven { zone: zone.clone(), has_data })
+            let is_idle = self.stopping.is_empty()
+                && state.slots.iter().all(|(id, slot)| is_healthy(state, obs, id, slot));
+            let outcome = if has_data || !is_idle {
+                Err(GateReason::ZonesUneven { slot: id.clone(), zone: zone.clone(), has_data })
             } else {
-                self.blocked_by(id, slot)
+                self.stop(id, Action::Release { slot: id.clone() })
             };
-            match reason {
-                Some(reason) => self.gates.push(Gate::new(id, reason)),
-                None => {
-                    self.releases.push(id);
-                    return;
-                }
+            if let Err(reason) = outcome {
+                self.gates.push(Gate::new(id, reason));
             }
         }
     }
 }
 
-/// Whether a faulty node is draining, and gets no replacement because another node uses the surge.
-fn lacks_surge(state: &ClusterState, id: &NodeId) -> bool {
-    let node = &state.nodes[id];
-    let Some(spec) = state.spec.groups.get(&node.group) else { return false };
-    if !matches!(node.leaving, Some(Leave::Faulty(_))) || node.lifecycle != Lifecycle::Draining {
-        return false;
-    }
-
-    let lacks_replacement = state.shares(node.group).into_iter().any(|(zone, share)| {
-        node.is_in(zone) && state.staying(node.group, zone).len() < share as usize
-    });
-
-    // A node that AWS is about to end makes room by itself.
-    let lasts = |other: &Node| other.is_live() && !other.leaving.is_some_and(Leave::has_deadline);
-    let mut limits = spec.shares(spec.max).into_iter().chain([(None, spec.max)]);
-    let is_full = limits.any(|(zone, max)| {
-        let nodes =
-            state.nodes_of(node.group).filter(|(_, other)| other.is_in(zone) && lasts(other));
-        node.is_in(zone) && nodes.count() > max as usize
-    });
-    lacks_replacement && is_full
-}
-
-/// Returns why a surplus slot cannot be removed yet: its role's own quorum still needs it.
-pub(super) fn scale_in_blocker(
+/// Says why a slot whose probe fails is not repaired yet, unless a dependency explains it.
+fn explain_failing_probe(
     state: &ClusterState,
     obs: &Observations,
     id: &SlotId,
     slot: &Slot,
-) -> Option<GateReason> {
-    let role = state.role(id).filter(|role| !role.removed)?;
-    match role.membership {
-        Membership::None => None,
-        _ if slot.member_id == 0 => None,
-        Membership::ZooKeeper => {
-            let Some(config) = &obs.zookeeper else { return Some(GateReason::EnsembleUnreadable) };
-            let members = [Some(slot.member_id), slot.retired_member];
-            if let Some(member) =
-                members.into_iter().flatten().find(|member| config.voters.contains_key(member))
-            {
-                return Some(GateReason::MemberVotes { member });
-            }
-            // See docs/operating/roles/zookeeper.md, rule 4.
-            (!config.is_active()).then_some(GateReason::EnsembleConfigNotActive)
-        }
-        Membership::Kafka => {
-            let Some(kafka) = &obs.kafka else { return Some(GateReason::KafkaUnreadable) };
-            // See docs/operating/roles/kafka.md, rule 6.
-            let broker = slot.member_id;
-            let partitions = kafka.held_by(slot.member_id);
-            // A step that began while the broker was wanted may still give it replicas.
-            if partitions == 0 && kafka.reassigning {
-                return Some(GateReason::PartitionsMoving { broker });
-            }
-            (partitions > 0).then_some(GateReason::BrokerHasReplicas { broker, partitions })
-        }
-    }
-}
-
-/// The unhealthy members of each role, computed once for a plan.
-struct MemberHealth<'a> {
-    unhealthy: BTreeMap<&'a RoleName, Vec<&'a SlotId>>,
-}
-
-impl<'a> MemberHealth<'a> {
-    fn of(state: &'a ClusterState, obs: &Observations, unassigned: &BTreeSet<&'a SlotId>) -> Self {
-        let mut unhealthy: BTreeMap<&'a RoleName, Vec<&'a SlotId>> = BTreeMap::new();
-        // Two surplus ZooKeeper members that never started must not wait for each other.
-        let never_joined = |id: &SlotId, slot: &Slot| {
-            let zookeeper = state.has_membership(id, Membership::ZooKeeper);
-            zookeeper && !slot.releasing && scale_in_blocker(state, obs, id, slot).is_none()
-        };
-        for (id, slot) in &state.slots {
-            let removable = state.is_surplus(id)
-                && (slot.holder.is_none() || unassigned.contains(id) || never_joined(id, slot));
-            let serves = is_healthy(obs, id, slot) && !awaits_vote(state, obs, id, slot);
-            if !removable && (unassigned.contains(id) || !serves) {
-                unhealthy.entry(&id.role).or_default().push(id);
-            }
-        }
-        Self { unhealthy }
-    }
-
-    fn other_unhealthy(&self, id: &SlotId) -> Option<&'a SlotId> {
-        self.unhealthy.get(&id.role)?.iter().find(|other| **other != id).copied()
-    }
-
-    fn any_unhealthy(&self) -> bool {
-        !self.unhealthy.is_empty()
+) -> Result<(), GateReason> {
+    if obs.phase(id, slot.generation) != Phase::Unhealthy || slot.releasing {
+        Ok(())
+    } else if awaits_majority(state, obs, id, slot) {
+        Err(GateReason::AwaitsMajority { slot: id.clone() })
+    } else if is_out_of_service(state, obs, id, slot) {
+        Err(GateReason::DeadlineNotReached)
+    } else {
+        Ok(())
     }
 }

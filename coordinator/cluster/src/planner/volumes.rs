@@ -1,30 +1,38 @@
 //! Which slots wait for their disk, need a new volume, have lost it, or have left one behind.
 
+use std::collections::BTreeMap;
+
 use super::capacity::{Capacity, PlacementRequest};
 use crate::model::{
     ClusterState, Command, Membership, NodeId, Observations, ObservedVolume, Slot, SlotId,
-    VolumeId, Zone,
+    VolumeId, Zone, reconcile_timers,
 };
 
+/// Records since when slots have been waiting for their disk.
+pub fn record_disk_waits(
+    state: &ClusterState,
+    obs: &Observations,
+    since_ms: &mut BTreeMap<SlotId, u64>,
+) {
+    reconcile_timers(since_ms, slots_waiting_for_disk(state, obs), obs.now_ms);
+}
+
 /// Lists the slots without a holder that wait for their disk: no node in the zone of their volume
-/// can take them, or they are Kafka brokers whose disk is lost. The leader records since when.
-pub fn slots_waiting_for_disk(state: &ClusterState) -> Vec<SlotId> {
+/// can take them, or they are Kafka brokers whose disk is lost.
+fn slots_waiting_for_disk(state: &ClusterState, obs: &Observations) -> Vec<SlotId> {
     let vacant = |(_, slot): &(&SlotId, &Slot)| {
         slot.holder.is_none() && (slot.volume.is_some() || slot.initialized)
     };
     if !state.slots.iter().any(|slot| vacant(&slot)) {
         return Vec::new();
     }
-    // Observations only rank the nodes that have room.
-    let capacity = Capacity::of(state, &Observations::default());
+    let capacity = Capacity::of(state, obs);
     let mut waiting = Vec::new();
     for (id, slot) in state.slots.iter().filter(vacant) {
-        let Some((role, spec)) = state.spec.roles.get_key_value(&id.role) else { continue };
+        let Some(request) = PlacementRequest::of(state, id, slot) else { continue };
         let waits = match &slot.volume {
-            None => spec.membership == Membership::Kafka,
-            Some(volume) => capacity
-                .best_node(&PlacementRequest { role, spec, zone: Some(&volume.zone), from: None })
-                .is_none(),
+            None => request.spec.membership == Membership::Kafka,
+            Some(_) => capacity.best_node(&request).is_none(),
         };
         if waits {
             waiting.push(id.clone());

@@ -186,9 +186,41 @@ fn of_reports_on_a_slot_the_holders_counts_and_nobody_elses_whatever_the_generat
     }
     let handle = table.open(&node(), Session(1)).unwrap();
     let mut hung = report(9, v1::Phase::Backoff);
-    hung.get_mut(&kafka).unwrap().hang = Some(v1::Hang::default());
+    hung.get_mut(&kafka).unwrap().recent_hangs = 2;
     table.record_heartbeat(&node(), handle.stream, hung, None);
-    assert!(observed(&table, &state).slots[&kafka].hang.is_some());
+    assert_eq!(observed(&table, &state).slots[&kafka].recent_hangs, 2);
+}
+
+#[test]
+fn a_new_stream_does_not_make_an_old_report_fresh() {
+    let now_ms = std::sync::Arc::new(std::sync::atomic::AtomicU64::new(0));
+    let clock = now_ms.clone();
+    let table =
+        SessionTable::on(Box::new(move || clock.load(std::sync::atomic::Ordering::Relaxed)));
+    let kafka = SlotId::new("kafka", 1);
+    let slot =
+        vp_cluster::Slot { holder: Some(node()), generation: Generation(9), ..Default::default() };
+    let state = ClusterState { slots: [(kafka.clone(), slot)].into(), ..ClusterState::default() };
+
+    let handle = table.open(&node(), Session(1)).unwrap();
+    table.record_heartbeat(&node(), handle.stream, report(9, v1::Phase::Healthy), None);
+    assert_eq!(observed(&table, &state).phase(&kafka, Generation(9)), Phase::Healthy);
+
+    now_ms.store(60_000, std::sync::atomic::Ordering::Relaxed);
+    table.open(&node(), Session(1)).unwrap();
+    assert_eq!(observed(&table, &state).phase(&kafka, Generation(9)), Phase::Unknown);
+}
+
+#[test]
+fn the_session_of_a_removed_node_is_forgotten_but_not_that_of_a_newer_one() {
+    let table = SessionTable::default();
+    table.open(&"i-removed".into(), Session(5)).unwrap();
+    table.open(&"i-newer".into(), Session(8)).unwrap();
+    let state = ClusterState { revision: vp_cluster::Revision(7), ..ClusterState::default() };
+
+    table.forget_removed(&state);
+    let known: Vec<NodeId> = observed(&table, &state).nodes.into_keys().collect();
+    assert_eq!(known, ["i-newer".into()]);
 }
 
 fn publish(table: &SessionTable, revision: u64, held: &[(&str, u64)], address: &str) {

@@ -346,6 +346,7 @@ impl World {
                 ends: agent.crashes.get(slot).map_or(0, |(_, count)| *count),
                 start_timeout: START_TIMEOUT,
                 hang: None,
+                is_loading: false,
                 last_exit: None,
             };
             let observation = observation(&facts, now);

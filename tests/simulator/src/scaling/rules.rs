@@ -1,7 +1,7 @@
 //! The rules of scaling. They compare the leader's decisions with what is true in the simulation.
 
-use vp_cluster::{Command, Group, GroupSpec, Leave, Lifecycle, NodeId, ResizeStatus, Slot};
-use vp_proto::v1::agent_message::Body;
+use vp_cluster::{Command, Group, Leave, Lifecycle, NodeId, ResizeStatus, Slot};
+use vp_proto::v1::{Notice, agent_message::Body};
 
 use crate::{
     check::Moment,
@@ -11,11 +11,6 @@ use crate::{
 
 /// How long a decision may take until it is proposed, for example by a leader that is paused.
 const PROPOSAL: Time = 18 * SECOND;
-
-/// The most instances that a group may have pending or in service.
-fn max_instances(spec: &GroupSpec) -> usize {
-    spec.max as usize + 1
-}
 
 impl World {
     /// Its pending instances and those in service.
@@ -27,7 +22,13 @@ impl World {
     /// An instance was launched.
     pub fn check_instances(&mut self, group: Group) {
         let instances = self.instances(group);
-        let max = max_instances(&self.plan.spec.groups[&group]);
+
+        // `docs/operating/scaling.md` states this bound.
+        let noticed = self.hosts.values().filter(|host| {
+            let is_in_group = self.is_worker(host.number) == (group == Group::Workers);
+            is_in_group && host.is_active() && host.notice >= Notice::Spot
+        });
+        let max = self.plan.spec.groups[&group].max as usize + 3 + noticed.count();
         if instances > max {
             self.violation("too many instances", format!("{instances} in {group}, not {max}"));
         }
@@ -75,6 +76,10 @@ impl World {
                 self.check_repair(node, *symptom)
             }
             Command::NodeLeaves { .. } => self.outcome.leaves += 1,
+            // The leader rightly tries the instances of a new target.
+            Command::StartResize { group: Group::Workers, from, to } if from != to => {
+                self.checks.futile_repairs = 0;
+            }
             Command::FinishResize { .. } => self.outcome.resizes += 1,
             _ => {}
         }

@@ -68,15 +68,6 @@ fn a_node_can_neither_renew_nor_release_the_slot_of_another_node() {
         while holder.assignments.is_empty() {
             holder.heartbeat(Vec::new()).await.unwrap();
         }
-        // Only a slot that is to stop can be released.
-        let admin = cluster.admin.clone();
-        let scale = spawn_blocking(move || admin.must_succeed(&["scale", "idle", "1"]));
-        holder.keep_alive_during(scale).await.unwrap().unwrap();
-        while !holder.assignments[0].stop {
-            holder.heartbeat(Vec::new()).await.unwrap();
-        }
-        let joining = Box::pin(Session::of_new_agent(cluster, "i-attacker"));
-        let mut attacker = holder.keep_alive_during(joining).await;
         let slot = holder.assignments[0].slot.clone();
         let held = holder.assignments[0].generation;
         let observed = |generation| {
@@ -84,6 +75,16 @@ fn a_node_can_neither_renew_nor_release_the_slot_of_another_node() {
             let phase = Phase::Healthy.into();
             vec![SlotObservation { slot, generation, phase, ..Default::default() }]
         };
+
+        // Only a slot that is to stop can be released, and only a reported one is asked to stop.
+        let admin = cluster.admin.clone();
+        let scale = spawn_blocking(move || admin.must_succeed(&["scale", "idle", "1"]));
+        holder.keep_alive_during(scale).await.unwrap().unwrap();
+        while !holder.assignments[0].stop {
+            holder.heartbeat(observed(held)).await.unwrap();
+        }
+        let joining = Box::pin(Session::of_new_agent(cluster, "i-attacker"));
+        let mut attacker = holder.keep_alive_during(joining).await;
         for generation in [held, held - 1, 0, u64::MAX] {
             let answer = attacker.heartbeat(observed(generation)).await.unwrap();
             assert_eq!(answer.renewed, [], "generation {generation}");

@@ -154,6 +154,16 @@ fn long_a_node_is_drained_and_stays_in_service() -> anyhow::Result<()> {
         });
         let node =
             drainable.min_by_key(|node| held(node).len()).context("no node can be drained")?;
+
+        region.must_succeed(&["repair", "pause", "10m"])?;
+        region.must_succeed(&["drain", &node.id])?;
+        let plan = region.json(&["plan"]);
+        let status = region.status();
+        region.must_succeed(&["repair", "resume"])?;
+        let plan = plan?;
+        ensure!(plan["gates"].to_string().contains("repairs_paused"), "{plan}");
+        ensure!(status?["repair_pause"].is_object(), "the status does not show the pause");
+
         let drained = region.ctl(&["drain", &node.id, "--wait", "--timeout", "180"])?;
         region.must_succeed(&["drain", &node.id, "--undo"])?;
         ensure!(drained.code == 0, "{drained:?}");

@@ -29,8 +29,8 @@ const UNRECORDED: &[&str] = &[
     "snapshot inspect", "status", "streams list", "user list",
     "batch list", "batch report", "batch show", "coordinators list", "functions list",
     // The coordinators record these.
-    "alarms test", "apply", "brake", "cordon", "drain", "gone", "move", "reset", "resize", "scale",
-    "snapshot save", "volumes",
+    "alarms test", "apply", "brake", "cordon", "drain", "gone", "move", "repair", "reset", "resize",
+    "scale", "snapshot save", "volumes",
     // This manages the emulator.
     "dev",
 ];

@@ -38,8 +38,11 @@ pub fn render(plan: &Plan, screen: &Screen) -> String {
         };
         format!("{when:<18} {instances} instances, {cost}")
     };
-    let usage =
-        [describe_usage("at rest", plan.at_rest), describe_usage("with all workers", plan.largest)];
+    let usage = [
+        describe_usage("at rest", plan.at_rest),
+        describe_usage("with all workers", plan.largest),
+        format!("{:<18} at most {} instances", "during repairs", plan.peak.instances),
+    ];
     let disclaimer = "  At the prices of us-east-1; without S3, Lambda, traffic and CPU credits.\n";
     text + &screen.render_section("Cost", &(view::render_lines("  ", usage) + disclaimer))
         + &screen.render_section("Warnings", &view::render_lines("  ", &plan.warnings))
