@@ -100,8 +100,7 @@ pub(crate) fn is_out_of_service(
         return state.role(id).is_some_and(|role| role.group == Group::Core);
     }
 
-    let has_lost_disk = state.needs_volume(id) && slot.volume.is_none() && slot.initialized;
-    let stops_as_planned = has_lost_disk
+    let stops_as_planned = state.has_lost_volume(id, slot)
         || state.is_surplus(id)
         || (slot.releasing && slot.current_failure().is_none());
     !stops_as_planned

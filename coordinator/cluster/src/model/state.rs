@@ -213,6 +213,11 @@ impl ClusterState {
         self.role(slot).is_some_and(|role| role.volume)
     }
 
+    /// Whether the volume on which a slot may have written data is gone.
+    pub fn has_lost_volume(&self, id: &SlotId, slot: &Slot) -> bool {
+        self.needs_volume(id) && slot.volume.is_none() && slot.initialized
+    }
+
     /// Returns the role's ensemble, once it has its initial members.
     pub fn founded_ensemble(&self, role: &RoleName) -> Option<&Ensemble> {
         self.ensembles.get(role).filter(|ensemble| !ensemble.founders.is_empty())

@@ -87,8 +87,9 @@ impl<'a> ReleasePlanner<'a, '_> {
         }
 
         // These stops are not voluntary, because the slot cannot run where it is.
-        let has_lost_disk = state.needs_volume(id) && slot.volume.is_none() && slot.initialized;
-        if has_lost_disk || find_waiting_voter(state, self.obs, id, slot).is_some() {
+        if state.has_lost_volume(id, slot)
+            || find_waiting_voter(state, self.obs, id, slot).is_some()
+        {
             self.stopping.push(id);
             self.actions.push(Action::Release { slot: id.clone() });
             return Ok(());
