@@ -2,7 +2,7 @@
 
 use vp_cluster::{
     EventKind, Group, Halt, Leave, NodeId, Notice, Phase, ReplacementPhase, ResizeStatus, RootDisk,
-    Symptom,
+    Symptom, health::serving,
 };
 
 use crate::fixture::world::{
@@ -255,4 +255,21 @@ fn an_image_whose_workers_hang_every_few_minutes_raises_an_alarm() {
 
     assert_eq!(world.terminated.len(), 3);
     assert!(world.list_alarms().contains(&"replacements_fail"));
+}
+
+#[test]
+fn a_zone_gets_an_extra_node_if_only_the_members_with_volumes_there_can_form_a_majority() {
+    let mut world = World::new(spec_with_groups(1));
+    world.break_holder("zookeeper-3", Fault::Crashes("zookeeper"));
+    world.s.cordon(&world.s.holder("zookeeper-3").0);
+
+    let zone = world.s.zone_of("zookeeper-1");
+    let lost = world.s.holder("zookeeper-2");
+    world.s.slot_mut("zookeeper-2").volume.as_mut().expect("a volume").zone = zone.clone();
+    world.terminate(&lost);
+    world.pass(4 * REPLACE_S);
+
+    assert!(serving(&world.s.state, &world.s.obs, &"zookeeper".into()), "{}", world.gates());
+    assert_eq!(world.s.zone_of("zookeeper-2"), zone);
+    assert_eq!(world.instances(Group::Core), 3 + 1);
 }

@@ -103,7 +103,7 @@ pub fn start_resize(
 
     let group_state = state.groups.entry(group).or_default();
     // Instances of another type or image may be better than those that were faulty.
-    if group_state.resize.as_ref().is_none_or(|old| old.to != *to) {
+    if group_state.resize.as_ref().map_or(from, |old| &old.to) != to {
         group_state.repairs = None;
     }
 

@@ -78,7 +78,7 @@ impl<'a> ManagedGroup<'a> {
     /// A leaving node adds to the capacity only while its successor is missing, so AWS launches
     /// that successor, but launches nothing more when the node ends.
     pub(super) fn plan_capacities(self) -> Vec<Capacity<'a>> {
-        let shares = self.spec.shares(self.status.size);
+        let shares = self.count_needed_nodes();
         let max_shares = self.spec.shares(self.spec.max);
 
         let is_room_reserved = shares.iter().any(|&(zone, share)| self.awaits_room(zone, share));

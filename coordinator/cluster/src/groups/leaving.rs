@@ -59,7 +59,7 @@ impl<'a> ManagedGroup<'a> {
 
         // These choices depend on the size and on who leaves, so they wait for the next pass.
         if decision.commands.is_empty() {
-            for (zone, share) in self.state.shares(self.group) {
+            for (zone, share) in self.count_needed_nodes() {
                 self.remove_surplus(zone, share, decision);
             }
         }

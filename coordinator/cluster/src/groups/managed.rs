@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::disruption::check_unprotected;
 use crate::driver_facts::read_driver_facts;
 use crate::failure_detector::is_long_silent;
-use crate::health::is_healthy;
+use crate::health::{is_healthy, serving};
 use crate::model::{
     ClusterState, Command, ExternalText, Gate, GateReason, Group, GroupSpec, GroupState, Lifecycle,
     Node, NodeId, Observations, ObservedAutoScalingGroup, Symptom, Zone,
@@ -80,6 +80,22 @@ impl<'a> ManagedGroup<'a> {
         zone: Option<&Zone>,
     ) -> Option<(&'a String, &'a ObservedAutoScalingGroup)> {
         self.auto_scaling_groups().find(|(_, observed)| observed.zone.as_ref() == zone)
+    }
+
+    /// Returns the number of nodes that each zone needs. That is its share of the size, unless a
+    /// role that does not serve has more volumes there, as after a failover from another zone.
+    pub(super) fn count_needed_nodes(self) -> Vec<(Option<&'a Zone>, u32)> {
+        let ManagedGroup { state, obs, .. } = self;
+        let roles = state.spec.roles.iter().filter(|(_, role)| role.group == self.group);
+
+        let mut needed = state.shares(self.group);
+        for (name, _) in roles.filter(|(name, role)| role.volume && !serving(state, obs, name)) {
+            for (zone, nodes) in &mut needed {
+                let volumes = zone.map_or(0, |zone| state.count_volumes(name, zone));
+                *nodes = u32::try_from(volumes).unwrap_or(u32::MAX).max(*nodes);
+            }
+        }
+        needed
     }
 
     /// Finds the zone of a node's Auto Scaling group, and that zone's share of the size.

@@ -271,6 +271,13 @@ impl ClusterState {
         self.nodes_of(group).filter(|(_, node)| node.stays() && node.is_in(zone)).collect()
     }
 
+    /// Counts the wanted members of a role whose volumes are in a zone. Each needs a node there.
+    pub fn count_volumes(&self, role: &RoleName, zone: &Zone) -> usize {
+        let members = self.slots_of(role).filter(|(id, _)| !self.is_surplus(id));
+        let volumes = members.filter_map(|(_, member)| member.volume.as_ref());
+        volumes.filter(|volume| volume.zone == *zone).count()
+    }
+
     /// Spreads the group's size over its zones. An unmanaged group has no shares.
     pub fn shares(&self, group: Group) -> Vec<(Option<&Zone>, u32)> {
         let managed = self.spec.groups.get(&group).zip(self.groups.get(&group));

@@ -259,10 +259,7 @@ impl<'a> ReleasePlanner<'a, '_> {
             return false;
         }
 
-        let members = state.slots_of(request.role).filter(|(id, _)| !state.is_surplus(id));
-        let volumes = members.filter_map(|(_, member)| member.volume.as_ref());
-        let volumes_in_zone = volumes.filter(|volume| volume.zone == node.zone).count();
-
+        let volumes_in_zone = state.count_volumes(request.role, &node.zone);
         let mut shares = state.shares(node.group).into_iter();
         let share = shares.find(|(zone, _)| *zone == Some(&node.zone));
         share.is_some_and(|(_, nodes)| nodes > 0 && volumes_in_zone > nodes as usize)
