@@ -10,7 +10,7 @@ use kube::{
 };
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use vp_cluster::{ClusterState, Group, Lifecycle, NodeId};
+use vp_cluster::{ClusterState, Group, Lifecycle, NodeId, RepairPause};
 use vp_common::clock::unix_ms;
 use vp_coordinator::controllers::{evictions, kubernetes, workloads};
 use vp_testkit::{build, components, network, program::Program, wait_until};
@@ -197,6 +197,9 @@ async fn with_machines_a_drain_evicts_a_pod_only_while_another_one_serves_and_ca
     plane.create(&objects());
     plane.set_ready("a").await;
     let state = state_with_draining("a c w");
+    let pause = RepairPause { by: "ann".to_owned(), since_unix_ms: 0, until_unix_ms: 1 };
+    let paused = ClusterState { repair_pause: Some(pause), ..state.clone() };
+    assert_eq!(plane.reconcile(&paused).await, ("c".into(), String::new()), "repairs are paused");
     assert_eq!(plane.reconcile(&state).await, ("a c".into(), String::new()), "b does not serve");
 
     plane.set_ready("b").await;

@@ -183,7 +183,9 @@ pub struct Checks {
     leaders: BTreeMap<u64, Machine>,
     /// Nodes that are silent together with so many others that the brake must be on.
     pub braked: BTreeSet<Machine>,
-    /// How many workers with the current bad image were replaced.
+    /// When the first worker with the current bad image was replaced.
+    pub first_repair_at: Option<Time>,
+    /// How many workers that were launched since then were replaced too.
     pub futile_repairs: u32,
     /// Only coordinators and agents fail, and recover soon: no slot may stop or move.
     pub has_only_short_failures: bool,

@@ -12,6 +12,8 @@ use crate::{
 
 /// A new driver needs this long to confirm with a canary that a worker is faulty.
 const CANARY: Time = 10 * SECOND;
+/// The leader pauses after two, and may replace a third if the group was empty in between.
+const MAX_FUTILE_REPAIRS: u32 = 3;
 
 /// What is wrong with an instance.
 #[derive(Debug, PartialEq, Eq)]
@@ -71,13 +73,18 @@ impl World {
         active.filter_map(|host| host.defect.as_ref()).any(Defect::is_idle_server)
     }
 
+    /// Whether a volume has failed, or was abandoned by a server whose successor has no vote yet.
+    fn has_lost_data(&self) -> bool {
+        self.volumes.values().any(|volume| volume.has_failed)
+            || self.state().slots.values().any(|slot| slot.retired_member.is_some())
+    }
+
     fn set_defect(&mut self, machine: Machine, defect: Defect) {
         // A further fault must not cure a crash loop, or a bad image would have a worker that runs.
         if matches!(self.hosts[&machine].defect, Some(Defect::CrashLoop(_))) {
             return;
         }
-        let has_failed_volume = self.volumes.values().any(|volume| volume.has_failed);
-        if defect.is_idle_server() && (has_failed_volume || self.has_idle_server()) {
+        if defect.is_idle_server() && (self.has_lost_data() || self.has_idle_server()) {
             return;
         }
         if !self.is_worker(machine) && self.is_second_defect(machine, &defect) {
@@ -130,6 +137,7 @@ impl World {
     /// This may outlast all other faults, so that the leader has the time to give up.
     pub fn break_image(&mut self) {
         self.scaling.bad_image_until = self.now + self.random.range(10 * SECOND, 300 * SECOND);
+        self.checks.first_repair_at = None;
         self.checks.futile_repairs = 0;
         for worker in self.list_workers() {
             self.set_defect(worker, Defect::CrashLoop("worker".to_owned()));
@@ -169,8 +177,11 @@ impl World {
 
         let has_bad_image = self.is_worker(host.number) && self.now < self.scaling.bad_image_until;
         if has_bad_image && symptom == Symptom::CrashLoop {
-            self.checks.futile_repairs += 1;
-            if self.checks.futile_repairs > self.plan.spec.groups[&Group::Workers].max + 2 {
+            // Only a worker that was launched after a repair shows that repairs are futile.
+            let (launched_at, _) = host.states[0];
+            let first_repair_at = *self.checks.first_repair_at.get_or_insert(self.now);
+            self.checks.futile_repairs += u32::from(launched_at > first_repair_at);
+            if self.checks.futile_repairs > MAX_FUTILE_REPAIRS {
                 self.violation("a bad image is replaced without end", node.to_string());
             }
         }

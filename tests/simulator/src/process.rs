@@ -64,6 +64,8 @@ pub struct Ensembles {
     pub zookeeper: Option<ObservedEnsemble>,
     /// The ZooKeeper members that have written to a disk.
     written: BTreeSet<u32>,
+    /// When each of them last served.
+    served_at: BTreeMap<u32, Time>,
     /// The address of each registered broker, and the end of its session.
     brokers: BTreeMap<u32, (String, Time)>,
 }
@@ -192,6 +194,7 @@ impl World {
         match process.slot.role() {
             "zookeeper" if is_healthy => {
                 self.ensembles.zookeeper.get_or_insert_with(|| process.start_list());
+                self.ensembles.served_at.insert(process.member, self.now);
             }
             "kafka" if is_healthy => {
                 let session = (self.hosts[&host].address.clone(), Time::MAX);
@@ -278,7 +281,13 @@ impl World {
             let how = format!("{} voters after {} was added", list.voters.len(), change.slot);
             self.violation("ZooKeeper has too many voters", how);
         }
-        if let Some(member) = new.into_iter().find(|member| self.find_server(*member).is_none()) {
+        // No leader can know at once that a member has died.
+        let has_served_lately = |member: &u32| {
+            let served_at = self.ensembles.served_at.get(member);
+            served_at.is_some_and(|at| self.now - at <= self.plan.lease_ms * MS)
+        };
+        let is_in_sync = |member| self.find_server(member).is_some() || has_served_lately(&member);
+        if let Some(member) = new.into_iter().find(|member| !is_in_sync(*member)) {
             self.violation("a voter that is not in sync", format!("member {member} does not run"));
         }
         let subject = change.slot.to_string();

@@ -78,6 +78,7 @@ impl World {
             Command::NodeLeaves { .. } => self.outcome.leaves += 1,
             // The leader rightly tries the instances of a new target.
             Command::StartResize { group: Group::Workers, from, to } if from != to => {
+                self.checks.first_repair_at = None;
                 self.checks.futile_repairs = 0;
             }
             Command::FinishResize { .. } => self.outcome.resizes += 1,
