@@ -111,6 +111,7 @@ table! { check_node_keeps_its_members:
     no_room_is_made_while_launches_are_suspended => |world| {
         world.s.obs.auto_scaling.values_mut().for_each(|group| group.launch_suspended = true);
     },
+    no_room_is_made_while_ec2_does_not_answer => |world| world.s.obs.is_ec2_failing = true,
     no_room_is_made_for_maintenance => |world| {
         world.root_disks.clear();
         let node = world.s.holder("kafka-1");
@@ -258,7 +259,7 @@ fn an_image_whose_workers_hang_every_few_minutes_raises_an_alarm() {
 }
 
 #[test]
-fn a_zone_gets_an_extra_node_if_only_the_members_with_volumes_there_can_form_a_majority() {
+fn a_zone_gets_an_extra_node_if_a_majority_can_form_only_there() {
     let mut world = World::new(spec_with_groups(1));
     world.break_holder("zookeeper-3", Fault::Crashes("zookeeper"));
     world.s.cordon(&world.s.holder("zookeeper-3").0);
