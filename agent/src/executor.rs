@@ -30,7 +30,7 @@ use crate::shared::{Report, Shared};
 use crate::slot::Slot;
 use crate::supervisor::{End, Limits, Supervisor, Unit};
 use crate::translate::{Wanted, parse_desired};
-use crate::{exits, hosts, machine, volume};
+use crate::{checks, exits, hosts, machine, volume};
 
 #[derive(Default)]
 struct SlotMemory {
@@ -90,6 +90,7 @@ impl<S: Supervisor> Executor<S> {
         let generations = Generations::open(settings.layout.agent())?;
         let catalogue = Arc::new(catalogue);
         let wanted = Wanted::default();
+        shared.checks.set_targets(checks::list_targets(&settings, &catalogue, &wanted));
         let memories = BTreeMap::new();
         Ok(Self { settings, shared, supervisor, wanted, catalogue, generations, memories })
     }
@@ -117,6 +118,8 @@ impl<S: Supervisor> Executor<S> {
             self.write_issued_files(&slot, &wanted)?;
         }
         tracing::info!(term, revision, slots = generations.len(), "assignments accepted");
+        let targets = checks::list_targets(&self.settings, &self.catalogue, &wanted);
+        self.shared.checks.set_targets(targets);
         self.wanted = wanted;
         Ok(true)
     }
@@ -148,7 +151,9 @@ impl<S: Supervisor> Executor<S> {
                 .and_then(|assignment| self.shared.leases().deadline(&slot, assignment.generation));
             let running = matches!(status.process, Process::Running { .. });
             let stop = role.map(|role| role.stop.clone()).unwrap_or_default();
-            let stop_timeout = stop.timeout_ms.map(Duration::from_millis);
+            let is_obstructed = assignment.is_some_and(|assignment| assignment.is_obstructed);
+            let stop_timeout_ms = if is_obstructed { Some(0) } else { stop.timeout_ms };
+            let stop_timeout = stop_timeout_ms.map(Duration::from_millis);
             // Only its liveness check limits how long such a process takes to stop.
             let finishing =
                 stop_timeout.is_none() && matches!(status.process, Process::Stopping { .. });

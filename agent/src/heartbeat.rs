@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use vp_proto::v1::{Ack, Heartbeat, Released, Welcome, agent_message};
+use vp_proto::v1::{Ack, Doubt, Heartbeat, Released, Welcome, agent_message};
 
 use crate::clock::Instant;
 use crate::lease::Renewal;
@@ -59,8 +59,9 @@ impl HeartbeatState {
         // This precedes the sending, because a deadline may be too early but never too late.
         shared.leases().sent(sequence, now, report.pairs);
         let notice = (*shared.notice.borrow()).into();
-        let heartbeat =
-            Heartbeat { sequence, slots: report.slots, measures: Some(report.measures), notice };
+        let doubts = Doubt::list(&shared.checks);
+        let measures = Some(report.measures);
+        let heartbeat = Heartbeat { sequence, slots: report.slots, measures, notice, doubts };
         let released = report
             .released
             .into_iter()

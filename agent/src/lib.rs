@@ -12,6 +12,7 @@
 mod call_error;
 pub mod catalogue;
 pub mod certificate;
+mod checks;
 pub mod clock;
 pub mod control;
 pub mod disk;

@@ -105,6 +105,7 @@ async fn run_agent() -> Result<()> {
     );
 
     let shared = Arc::new(Shared::default());
+    shared.checks.start()?;
     metrics::start(settings.node.address, shared.clone())?;
     let endpoint = settings.aws.imds_endpoint.clone();
     let for_notices = shared.clone();

@@ -149,7 +149,8 @@ impl Probe {
             .map_err(|_| format!("no answer within {} ms", self.timeout.as_millis()))??;
         self.expect.facts(&text).ok_or_else(|| {
             let excerpt: String = text.chars().take(80).collect();
-            format!("the answer {excerpt:?} does not match {:?}", self.expect.0.as_str())
+            let pattern: String = self.expect.0.as_str().chars().take(80).collect();
+            format!("the answer {excerpt:?} does not match {pattern:?}")
         })
     }
 

@@ -30,6 +30,8 @@ pub struct Assignment {
     pub waiting_on: String,
     /// Whether the agent must stop the role and release the slot.
     pub stop: bool,
+    /// The role cannot work on this node, so it has nothing to finish when it is stopped.
+    pub is_obstructed: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use tokio::sync::{Notify, watch};
+use vp_common::checks::Checks;
 use vp_proto::v1;
 
 use crate::lease::Leases;
@@ -37,6 +38,8 @@ pub struct Shared {
     pub desired: watch::Sender<Option<Arc<v1::Desired>>>,
     /// What the metadata service announces for this instance.
     pub notice: watch::Sender<v1::Notice>,
+    /// These have threads of their own, because a disk that hangs also stops the control thread.
+    pub checks: Checks,
     pub wake: Arc<Notify>,
     /// Wakes the session thread when the report has changed.
     pub reported: Notify,

@@ -59,6 +59,7 @@ pub fn parse_desired<'a>(desired: &v1::Desired, roles: impl Iterator<Item = &'a 
             start: assignment.start,
             waiting_on: assignment.waiting_on.clone(),
             stop: assignment.stop,
+            is_obstructed: assignment.is_obstructed,
         };
         wanted.assignments.insert(slot, entry);
     }

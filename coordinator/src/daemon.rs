@@ -62,6 +62,7 @@ use crate::{
     leader::{
         Leader,
         control::{self, ClusterReport, Control},
+        doubts,
         role_files::RoleFiles,
     },
     log_archive::{self, Archive},
@@ -161,6 +162,8 @@ pub async fn run(settings: Settings) -> anyhow::Result<()> {
         shipper.flush().await;
     }
     let member = started?;
+    doubts::start_checks(&member.leader.checks, &member.leader.settings)
+        .context("starting the checks")?;
     tokio::spawn(log_archive::ship_events(member.leader.clone(), shipper.clone()));
     let audit_shipper = shipper.clone();
     let audit_log = AuditLog::new(move |line| audit_shipper.add_audit(line));
@@ -343,6 +346,7 @@ fn open_servers(
             leader.raft.clone(),
             &leader.settings.instance_id,
             state_hash.clone(),
+            leader.checks.clone(),
         ))
         .serve_with_incoming(members.incoming()?);
     let enrolling = build_server()

@@ -4,6 +4,8 @@
 pub mod metrics;
 pub mod status;
 
+use vp_common::checks::{Checks, Doubt};
+
 /// Version 1 of the wire format.
 #[allow(clippy::large_futures, reason = "generated")]
 pub mod v1 {
@@ -32,3 +34,17 @@ pub const FILE: &str = "file:";
 /// The largest message that either side accepts, in bytes. It limits the memory that a peer can
 /// use.
 pub const MAX_MESSAGE_BYTES: usize = 4 * 1024 * 1024;
+
+impl v1::Doubt {
+    /// Lists the checks of this instance that the leader cannot count as passing.
+    pub fn list(checks: &Checks) -> Vec<Self> {
+        let doubts = checks.list_doubts().into_iter();
+        let messages = doubts.map(|(check, Doubt { failures, has_passed, error })| Self {
+            check,
+            failures,
+            has_passed,
+            error,
+        });
+        messages.collect()
+    }
+}

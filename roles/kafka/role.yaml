@@ -4,6 +4,7 @@ fencing: quorum
 volume: true
 membership: kafka
 after: [zookeeper]
+needs: [kafka]
 spread: zone
 resources: {memory_mib: 450}
 ports: {broker: 9092}

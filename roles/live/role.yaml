@@ -2,6 +2,7 @@
 # (docs/internals/live.md).
 summary: "live ingest: takes RTMP and SRT, and sends the bytes to Kafka"
 fencing: disposable
+needs: [s3, kafka]
 spread: none
 resources: {memory_mib: 200}
 # The port of SRT is for UDP. systemd/usr/lib/vp/firewall repeats it.
@@ -26,7 +27,6 @@ stop: {signal: TERM, timeout_ms: 30000}
 # What it cannot receive in time is lost.
 nice: 0
 start_timeout_ms: 30000
-# Readiness does not depend on S3 or Kafka.
 probe: {every_ms: 2000, timeout_ms: 2000, http: {port: 8891, path: /healthz, expect: "^ok"}}
 liveness:
   startup_deadline_ms: 60000

@@ -4,6 +4,7 @@ fencing: disposable
 group: workers
 per_node: true
 after: [spark-master]
+needs: [s3, kafka]
 # Enough for one executor with two tasks.
 resources: {memory_mib: 1400, max_memory_percent: 90}
 ports: {worker: 7078, web: 8081}

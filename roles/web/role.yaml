@@ -1,6 +1,7 @@
 # The web app and its API (web/). All state is on S3, so any copy can answer any request.
 summary: "the web app: uploads, live progress, results"
 fencing: disposable
+needs: [s3]
 spread: zone
 resources: {memory_mib: 180}
 ports: {http: 8088}

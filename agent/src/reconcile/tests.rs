@@ -25,6 +25,7 @@ fn quorum(generation: u64) -> Assignment {
         start: true,
         waiting_on: String::new(),
         stop: false,
+        is_obstructed: false,
     }
 }
 

@@ -130,6 +130,10 @@ pub fn build_spec(
         let after = file.after.iter().map(|needed| RoleName(needed.clone()));
         let after = after
             .filter(|needed| counts.contains_key(&needed.0) || current.roles.contains_key(needed));
+        let needs = file.needs.iter().map(|need| match need {
+            role::Need::S3 => vp_cluster::Need::S3,
+            role::Need::Kafka => vp_cluster::Need::Kafka,
+        });
         let role = RoleSpec {
             min: count.min.unwrap_or(pref.min(1)),
             pref,
@@ -149,6 +153,7 @@ pub fn build_spec(
                 role::Membership::Kafka => Membership::Kafka,
             },
             after: after.collect(),
+            needs: needs.collect(),
             spread_zones: file.spread == Spread::Zone,
             memory_mib: resources.memory_mib,
             removed: false,

@@ -16,7 +16,7 @@ use crate::{
 /// | the slot | may stop |
 /// |---|---|
 /// | any, while repairs are paused | only if AWS is about to end its instance |
-/// | is known not to serve | always |
+/// | is known not to serve | always, unless it is a quorum's member and only a check says so |
 /// | has no fresh report | never |
 /// | is a quorum's member | while all others serve, and the majority or partitions can spare it |
 ///
@@ -34,7 +34,10 @@ pub fn may_stop(
     }
 
     if is_down(state, obs, id, slot) {
-        return Ok(());
+        // A member that still answers may be of some use, so it is never the second one to stop.
+        let answers = obs.phase(id, slot.generation) == Phase::Healthy;
+        let is_of_use = answers && role.fencing == Fencing::Quorum;
+        return if is_of_use { check_other_members(state, obs, id) } else { Ok(()) };
     }
     if obs.phase(id, slot.generation) == Phase::Unknown {
         return Err(GateReason::NoFreshReport { slot: id.clone() });

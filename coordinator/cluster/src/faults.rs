@@ -1,11 +1,13 @@
 //! Records in Raft which slots have failed and which nodes are faulty, and when that is over.
 //!
-//! A node is faulty if it sends heartbeats, but its root disk stays full, the driver blames it for
-//! its tasks, or the ladder of one of its slots has reached it. `groups` replaces such a node.
+//! A node is faulty if it sends heartbeats, but a check fails only there, its root disk stays full,
+//! the driver blames it for its tasks, or the ladder of one of its slots has reached it. `groups`
+//! replaces such a node.
 
 use std::collections::BTreeMap;
 
 use crate::{
+    checks,
     driver_facts::{read_driver_facts, read_faulty_workers},
     model::{
         ClusterState, Command, Fault, Group, Node, NodeId, Observations, ReplacementPhase,
@@ -75,8 +77,12 @@ fn find_faults<'a>(state: &'a ClusterState, obs: &Observations) -> BTreeMap<&'a 
     }
 
     let faulty_workers = read_faulty_workers(state, obs);
-    for (id, node) in state.nodes_of(Group::Workers) {
-        if let Some(&symptom) = faulty_workers.get(node.address.as_str()) {
+    for (id, node) in &state.nodes {
+        // A failing check explains why tasks fail, and knows better whether the node is the cause.
+        let is_explained = !checks::list_findings(state, obs, id).is_empty();
+        let of_tasks = faulty_workers.get(node.address.as_str()).copied();
+        let of_tasks = of_tasks.filter(|_| node.group == Group::Workers && !is_explained);
+        if let Some(symptom) = checks::find_own_fault(state, obs, id).or(of_tasks) {
             faults.insert(id, Fault { symptom, slot: None });
         }
     }
@@ -109,7 +115,12 @@ fn has_recovered(
         Some(failed) => state.slots.get(failed).is_none_or(|slot| {
             slot.holder.as_ref() == Some(id) && is_steady(state, obs, failed, slot)
         }),
-        None if fault.symptom == Symptom::DiskFull => obs.root_disk(id) == RootDisk::HasRoom,
-        None => read_driver_facts(state, obs).is_some(),
+        None => match fault.symptom {
+            Symptom::DiskFull => obs.root_disk(id) == RootDisk::HasRoom,
+            Symptom::TasksFail | Symptom::TasksHang | Symptom::TasksCrawl => {
+                read_driver_facts(state, obs).is_some()
+            }
+            symptom => checks::is_exonerated(state, obs, id, symptom),
+        },
     }
 }

@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    checks::{self, find_failed_need},
     failure_detector::Brake,
     model::{
         Alarm, AlarmKind, CLUSTER, ClusterState, ExternalText, Fencing, Group, Lifecycle,
@@ -62,7 +63,8 @@ fn count_needed(membership: Membership, fencing: Fencing, wanted: usize) -> usiz
 pub enum SlotHealth {
     /// A fresh report says that its probe succeeds.
     Serving,
-    /// It has no live holder, was asked to stop, or has a fresh report of another phase.
+    /// It has no live holder, was asked to stop, has a fresh report of another phase, or needs
+    /// something whose check fails on its node.
     NotServing,
     /// Its holder is silent, or has not reported it to this leader yet.
     Unknown,
@@ -73,6 +75,7 @@ pub fn assess(state: &ClusterState, obs: &Observations, id: &SlotId, slot: &Slot
         state.holder(slot).is_some_and(|(_, node)| node.is_live() && !node.is_terminating());
     match obs.phase(id, slot.generation) {
         _ if !is_in_service || slot.releasing => SlotHealth::NotServing,
+        _ if find_failed_need(state, obs, id, slot).is_some() => SlotHealth::NotServing,
         Phase::Healthy => SlotHealth::Serving,
         Phase::Unknown => SlotHealth::Unknown,
         _ => SlotHealth::NotServing,
@@ -314,6 +317,9 @@ fn check_instances(
     }
 
     for (id, node) in state.nodes.iter().filter(|(_, node)| node.is_live()) {
+        for suspicion in checks::list_suspicions(state, obs, id) {
+            report(Health::Degraded, suspicion);
+        }
         // Full disks are reported below, even before their grace time is over.
         if let Some(fault) = node.fault.as_ref().filter(|fault| fault.symptom != Symptom::DiskFull)
         {
@@ -325,6 +331,9 @@ fn check_instances(
         report(Health::Degraded, reason);
     }
     if let Some(alarm) = low_disks(state, obs) {
+        report(Health::Degraded, alarm.to_string());
+    }
+    for alarm in checks::find_alarms(state, obs) {
         report(Health::Degraded, alarm.to_string());
     }
     if let Some(reason) = brake.reason() {

@@ -32,6 +32,7 @@
 //! - `model` has the types. A `Gate` describes something that is wanted and blocked.
 //! - `health` is the one view of which slots serve, and `disruption` the one answer to whether a
 //!   slot may be stopped voluntarily.
+//! - `checks` tells a faulty instance from an outage, and `progress` notices stalled work.
 //! - `symptoms` finds the slots that are not healthy by their deadline, `faults` records them and
 //!   the faulty nodes, and `planner::ladder` chooses their repair.
 //! - `alarms` finds what an operator should examine, and decides when to notify them.
@@ -47,6 +48,7 @@
 
 pub mod alarms;
 pub mod apply;
+pub mod checks;
 pub mod coordinators;
 pub mod disruption;
 mod driver_facts;
@@ -61,6 +63,7 @@ pub mod instance_types;
 pub mod job_counts;
 mod model;
 pub mod planner;
+pub mod progress;
 pub mod reconcile;
 pub mod recovery_events;
 pub mod status;

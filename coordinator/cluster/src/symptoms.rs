@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
+    checks::{self, find_failed_need, find_obstacle},
     ensembles::start_gates,
     health::{are_dependencies_serving, is_healthy, is_saturated, serving},
     model::{
@@ -31,13 +32,17 @@ pub const HANG_LOOP_HANGS: u32 = 2;
 /// ZooKeeper and Kafka exit when they cannot write, and a broker's segment has this size.
 const FULL_VOLUME_BYTES: u64 = 128 << 20;
 
-/// Returns what is wrong with a slot that has missed its deadline.
+/// Returns what is wrong with a slot that has missed its deadline, or that of a check.
 pub fn find_symptom(
     state: &ClusterState,
     obs: &Observations,
     id: &SlotId,
     slot: &Slot,
 ) -> Option<Symptom> {
+    if let Some(obstacle) = find_obstacle(state, obs, id, slot) {
+        return (!state.is_surplus(id)).then(|| obstacle.check.symptom());
+    }
+
     let is_heard = slot.holder.as_ref().is_some_and(|holder| obs.is_heard(holder));
     if !is_heard || !is_out_of_service(state, obs, id, slot) {
         return None;
@@ -119,7 +124,8 @@ fn is_volume_at_fault(obs: &Observations, id: &SlotId, slot: &Slot) -> bool {
 }
 
 fn waits_for_others(state: &ClusterState, obs: &Observations, id: &SlotId, slot: &Slot) -> bool {
-    if !are_dependencies_serving(state, obs, &id.role) {
+    let is_in_outage = find_failed_need(state, obs, id, slot).is_some();
+    if is_in_outage || !are_dependencies_serving(state, obs, &id.role) {
         return true;
     }
 
@@ -215,6 +221,7 @@ pub fn update_timers(state: &ClusterState, obs: &Observations, timers: &mut Repa
 
     let full_nodes = state.nodes.keys().filter(|id| obs.root_disk(id).is_full());
     reconcile_timers(&mut timers.disk_full_since_ms, full_nodes.cloned().collect(), obs.now_ms);
+    checks::record_brokers(state, obs, &mut timers.broker_since_ms);
 }
 
 fn continue_outage(state: &ClusterState, obs: &Observations, id: &SlotId, slot: &Slot) -> Outage {

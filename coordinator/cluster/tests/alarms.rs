@@ -188,7 +188,7 @@ fn each_kind_of_alarm_has_a_runbook_that_states_its_grace_time() {
         "alarm": "?", "healthy": 0, "min": 0, "slot": crate::fixture::slot("kafka-1"),
         "node": "i-1", "others": 0, "exits": 0, "gate": "", "symptom": "unhealthy", "text": "",
         "seconds": 0, "error": "", "free_mib": 0, "reason": "", "member": 1, "index": 0,
-        "failed": 0, "requests": 0,
+        "failed": 0, "requests": 0, "instance": "i-1", "waits_for": "",
     });
     let error = serde_json::from_value::<AlarmKind>(fields.clone()).unwrap_err().to_string();
     let codes: Vec<_> = error.split('`').skip(3).step_by(2).collect();

@@ -137,8 +137,8 @@ fn a_zone_is_not_lost_while_its_coordinator_answers() {
     let mut s = Fixture::with_silent("aaabbbccc", 3);
     for (answers, lost) in [(true, 0), (false, 1)] {
         s.obs.coordinators = vec![
-            ObservedCoordinator { zone: "a".into(), answers },
-            ObservedCoordinator { zone: "b".into(), answers: true },
+            ObservedCoordinator { zone: "a".into(), answers, doubts: None },
+            ObservedCoordinator { zone: "b".into(), answers: true, doubts: None },
         ];
         assert_eq!(detect(&s).0.len(), lost);
     }

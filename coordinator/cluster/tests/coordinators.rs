@@ -1,5 +1,6 @@
 //! The group of coordinators: member ids that are never reused, replacement after proof, and the
 //! order of membership changes.
+mod checks;
 mod resize;
 
 use std::collections::BTreeSet;

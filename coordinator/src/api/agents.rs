@@ -36,6 +36,7 @@ use super::{
     limits::{self, RateLimiter, TokenBucket},
     not_leader, refused,
 };
+use crate::leader::doubts::parse_doubts;
 use crate::{
     catalogue,
     leader::{
@@ -319,6 +320,7 @@ impl AgentSession {
             HeartbeatResult::Changed => self.leader.wake.notify_one(),
             HeartbeatResult::Unchanged => {}
         }
+        self.leader.sessions.record_doubts(&self.node, parse_doubts(&heartbeat.doubts));
         if self.leader.sessions.record_notice(&self.node, notice) {
             self.leader.wake.notify_one();
         }

@@ -1,7 +1,9 @@
 //! Builds the answer to `vpctl status`.
 
 use vp_cluster::{
-    ClusterState, Fencing, Node, NodeId, Observations, Slot, SlotId, groups,
+    ClusterState, Fencing, Node, NodeId, Observations, Slot, SlotId,
+    checks::find_failed_need,
+    groups,
     health::{self, Coordinators},
 };
 use vp_proto::status::{
@@ -121,11 +123,21 @@ pub fn describe_slot(
     slot: &Slot,
 ) -> SlotStatus {
     let holder = state.holder(slot);
-    let report = holder
+    let mut report = holder
         .and_then(|(node, _)| leader.sessions.report(node, id))
         .filter(|report| report.generation == slot.generation.0)
         .filter(|_| obs.slot(id, slot.generation).is_some())
         .unwrap_or_default();
+
+    // A process may answer its probe although it cannot do its work.
+    if let Some(finding) = find_failed_need(state, obs, id, slot) {
+        let symptom = finding.check.symptom().describe_slot();
+        report.message = format!("{symptom} ({})", finding.doubt.error);
+        if report.phase() == vp_proto::v1::Phase::Healthy {
+            report.set_phase(vp_proto::v1::Phase::Unhealthy);
+        }
+    }
+
     SlotStatus {
         slot: id.to_string(),
         role: id.role.to_string(),

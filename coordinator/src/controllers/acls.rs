@@ -12,7 +12,7 @@ const TOPIC_GRANTS: [(&str, &str); 5] = [
     ("producer", "Create"),
     ("producer", "Write"),
     ("driver", "Create"),
-    ("driver", "Describe"),
+    ("driver", "Read"),
     ("worker", "Read"),
 ];
 

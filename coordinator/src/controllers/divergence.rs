@@ -12,7 +12,7 @@ use vp_cluster::{
 use vp_proto::v1::IdentifyResponse;
 
 use crate::{
-    leader::Leader,
+    leader::{Leader, doubts::parse_doubts},
     raft::peers::{StateHash, identify},
     state_machine::state_hash::{Agreement, ByIndex, by_index, compare, hashes_by_index},
     trust::Trust,
@@ -44,6 +44,10 @@ pub async fn run(leader: Arc<Leader>, trust: Arc<Trust>, own: StateHash) -> u64 
         let answers: Vec<_> = join_all(requests).await.into_iter().flatten().collect();
         leader.external.lock().answering =
             Some(answers.iter().map(|answer| MemberId(answer.id)).collect());
+        leader.external.lock().coordinator_doubts = answers
+            .iter()
+            .map(|answer| (MemberId(answer.id), parse_doubts(&answer.doubts)))
+            .collect();
         let voters = members.values().filter(|member| member.state == MemberState::Voter).count();
         // A diverged member that has stopped still reports its checkpoints, also those from before
         // it diverged.

@@ -20,7 +20,7 @@ use vp_cluster::{
     apply::version,
     coordinator_subject,
     coordinators::{
-        membership::{self, ObservedGroup, ObservedPeer, Step},
+        membership::{self, ObservedGroup, ObservedPeer, Repair, Step},
         resize,
     },
 };
@@ -68,7 +68,7 @@ struct LoopState {
     terminated: Option<(MemberId, Time)>,
     /// What `resize::awaited` last returned, and since when.
     awaited: Option<((MemberId, Launch), Time)>,
-    /// The latest termination that a resize requested, when, and AWS's error.
+    /// The latest termination of a member that still answered, when, and AWS's error.
     replaced: Option<(NodeId, Time, Option<String>)>,
 }
 
@@ -166,13 +166,35 @@ impl<I: CoordinatorInstances> MembershipController<I> {
             self.terminate(silent_id, &state, loop_state).await;
         }
         // A step of the group comes first, because it changes what the resize has seen.
-        if step.is_none() {
+        if step.is_none() && !self.replace_faulty(&state, &observed, loop_state).await {
             gates.extend(self.resize(&state, &observed, loop_state).await);
         }
         self.leader.external.lock().coordinator_gates = gates;
         if let Some(step) = step {
             self.execute(step).await;
         }
+    }
+
+    /// Deals with a coordinator on which alone a check fails, and returns whether there is one.
+    async fn replace_faulty(
+        &self,
+        state: &ClusterState,
+        observed: &ObservedGroup,
+        loop_state: &mut LoopState,
+    ) -> bool {
+        let obs = self.leader.observations();
+        let Some(repair) = membership::plan_repair(state, &obs, observed) else { return false };
+        match repair {
+            Repair::StepDown => drop(self.leader.raft.step_down().await),
+            Repair::Terminate { slot, instance, symptom } => {
+                if loop_state.replaced.as_ref().is_none_or(|(last, ..)| *last != instance) {
+                    let event = EventKind::NodeFaulty { symptom };
+                    self.leader.record_event(coordinator_subject(slot), event).await;
+                }
+                self.replace(instance, loop_state).await;
+            }
+        }
+        true
     }
 
     /// Takes the next step of a resize. Returns what blocks it.
@@ -207,7 +229,7 @@ impl<I: CoordinatorInstances> MembershipController<I> {
         gates
     }
 
-    /// Terminates an instance for a resize. Returns the error of the latest attempt.
+    /// Terminates an outdated or faulty instance. Returns the error of the latest attempt.
     async fn replace(&self, instance: NodeId, loop_state: &mut LoopState) -> Option<String> {
         if let Some((last, requested_at, error)) = &loop_state.replaced
             && *last == instance
@@ -219,8 +241,8 @@ impl<I: CoordinatorInstances> MembershipController<I> {
         self.leader.raft.read_index().await.ok()?;
         let error = self.instances.terminate(&instance.0).await.err();
         match &error {
-            None => info!(%instance, "outdated coordinator's instance terminated"),
-            Some(error) => warn!(%instance, %error, "outdated coordinator not terminated yet"),
+            None => info!(%instance, "coordinator's instance terminated"),
+            Some(error) => warn!(%instance, %error, "coordinator not terminated yet"),
         }
         let error = error.map(|error| error.to_string());
         loop_state.replaced = Some((instance, self.now(), error.clone()));

@@ -14,7 +14,7 @@ use vp_cluster::{
     failure_detector::{self, Brake},
     groups,
     health::{self, Coordinators, Health},
-    planner,
+    planner, progress,
     reconcile::{self, ReconcileResult},
     recovery_events, symptoms,
 };
@@ -56,6 +56,7 @@ impl ClusterReport {
                 AlarmKind::Ec2Unavailable { .. } => reasons.insert(0, "EC2 does not answer".into()),
                 AlarmKind::S3Failing { .. } => reasons.insert(0, "requests to S3 fail".into()),
                 AlarmKind::QueueStalled { .. } => reasons.push(alarm.to_string()),
+                AlarmKind::WorkStalled { .. } => reasons.push(alarm.kind.to_string()),
                 _ => {}
             }
         }
@@ -135,6 +136,7 @@ impl Control {
                 let observed = &mut self.leader.external.lock().observed;
                 failure_detector::record_brake(&state, &obs, &mut observed.brake_history);
                 symptoms::update_timers(&state, &obs, &mut observed.repair);
+                progress::update_timer(&state, &obs, &mut observed.repair.progress);
                 planner::record_disk_waits(&state, &obs, &mut observed.waiting_for_disk_since_ms);
                 alarms::record_unhealthy(&state, &obs, &mut observed.unhealthy_since_ms);
                 groups::update_timers(&state, &obs, &mut observed.scaling);

@@ -74,6 +74,7 @@ pub fn compute(state: &ClusterState, obs: &Observations, term: u64) -> DesiredSt
             waiting_on: gate.map_or(String::new(), |gate| gate.reason.to_string()),
             fencing: wire_fencing(role.fencing).into(),
             stop: slot.releasing,
+            is_obstructed: vp_cluster::checks::find_obstacle(state, obs, id, slot).is_some(),
         };
         assignments.entry(holder.clone()).or_default().push(assignment);
     }
@@ -149,6 +150,7 @@ mod tests {
             volume,
             membership,
             after: Vec::new(),
+            needs: Vec::new(),
             spread_zones: false,
             memory_mib: 10,
             group: Group::Core,

@@ -2,12 +2,12 @@
 //! write it, and the control loop reads it.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
 use vp_cluster::{
-    Alarm, AlarmKind, ExternalText, Gate, MemberId, NodeId, Observations,
+    Alarm, AlarmKind, Doubts, ExternalText, Gate, MemberId, NodeId, Observations,
     alarms::{AlarmTracker, S3Probes},
     exits::ExitLimits,
     recovery_events::SlotStarts,
@@ -52,6 +52,8 @@ pub struct ExternalSnapshot {
     pub alarms: AlarmMemory,
     /// The coordinators that answered last time, or `None` before they are first asked.
     pub answering: Option<Vec<MemberId>>,
+    /// What those have said about their checks.
+    pub coordinator_doubts: BTreeMap<MemberId, Doubts>,
     /// What the change of the coordinators' group waits for.
     pub coordinator_gates: Vec<Gate>,
     /// A new coordinator instance asks to join, so its predecessor is looked up in EC2 at once.

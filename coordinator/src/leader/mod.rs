@@ -4,6 +4,7 @@ pub mod certificates;
 pub mod control;
 pub mod counters;
 pub mod desired_state;
+pub mod doubts;
 pub mod external_state;
 pub mod role_files;
 pub mod sessions;
@@ -17,6 +18,8 @@ use vp_cluster::{
     Answer, ClusterState, Command, EventKind, MemberId, Observations, ObservedCoordinator,
     Rejection,
 };
+use vp_common::checks::Checks;
+use vp_proto::v1;
 
 use self::{
     certificates::Certificates,
@@ -60,6 +63,8 @@ pub struct Leader {
     /// Wakes the control loop after a relevant change.
     pub wake: Notify,
     pub counters: Counters,
+    /// What this instance checks on itself.
+    pub checks: Checks,
 }
 
 impl Leader {
@@ -83,6 +88,7 @@ impl Leader {
             unix_ms: Box::new(vp_common::clock::unix_ms),
             wake: Notify::new(),
             counters: Counters::default(),
+            checks: Checks::default(),
         }
     }
 
@@ -114,12 +120,20 @@ impl Leader {
                     member.is_some_and(|member| answering.contains(&member))
                 })
         };
+        let find_doubts = |slot: u32| {
+            let (member, _) = group.of_slot(slot)?;
+            if member == self.member {
+                return Some(doubts::parse_doubts(&v1::Doubt::list(&self.checks)));
+            }
+            external.coordinator_doubts.get(&member).cloned()
+        };
         obs.coordinators = group
             .slots
             .iter()
             .map(|(number, slot)| ObservedCoordinator {
                 zone: slot.zone.clone(),
                 answers: answers(*number),
+                doubts: find_doubts(*number),
             })
             .collect();
         drop(external);

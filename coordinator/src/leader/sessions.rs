@@ -13,8 +13,8 @@ use tokio::{
     time::timeout,
 };
 use vp_cluster::{
-    ClusterState, End, Exit, ExternalText, Generation, NodeId, Notice, Observations, ObservedNode,
-    ObservedSlot, Phase, RootDisk, Session, SlotId, VolumeSpace,
+    ClusterState, Doubts, End, Exit, ExternalText, Generation, NodeId, Notice, Observations,
+    ObservedNode, ObservedSlot, Phase, RootDisk, Session, SlotId, VolumeSpace,
     failure_detector::pause_detector::PauseDetector,
 };
 use vp_proto::v1;
@@ -40,6 +40,7 @@ struct Entry {
     reported_ms: u64,
     measures: Option<v1::NodeMeasures>,
     notice: Option<Notice>,
+    doubts: Doubts,
     desired: watch::Sender<Option<v1::Desired>>,
     log_reads: mpsc::Sender<v1::ReadLog>,
 }
@@ -49,6 +50,7 @@ impl Entry {
         observed.last_heartbeat_ms = Some(self.last_heartbeat_ms);
         observed.last_ack_ms = self.last_ack_ms;
         observed.notice = self.notice;
+        observed.doubts = self.doubts.clone();
         let measured = self.measures.filter(|measures| measures.disk_total_bytes > 0);
         observed.disk_free_bytes = measured.map(|measures| measures.disk_free_bytes);
         observed.root_disk = match self.measures.unwrap_or_default().root_disk() {
@@ -185,8 +187,8 @@ impl SessionTable {
         // The lease from the old stream still runs, and `fence` must know that.
         let last_ack_ms = old.as_ref().and_then(|old| old.last_ack_ms);
         let reported_ms = old.as_ref().map_or(0, |old| old.reported_ms);
-        let (slots, measures, notice) =
-            old.map(|old| (old.slots, old.measures, old.notice)).unwrap_or_default();
+        let (slots, measures, notice, doubts) =
+            old.map(|old| (old.slots, old.measures, old.notice, old.doubts)).unwrap_or_default();
         let entry = Entry {
             session,
             stream,
@@ -197,6 +199,7 @@ impl SessionTable {
             reported_ms,
             measures,
             notice,
+            doubts,
             desired,
             log_reads,
         };
@@ -268,6 +271,12 @@ impl SessionTable {
         entry.slots = slots;
         entry.measures = measures.or(entry.measures.take());
         if changed { HeartbeatResult::Changed } else { HeartbeatResult::Unchanged }
+    }
+
+    pub fn record_doubts(&self, node: &NodeId, doubts: Doubts) {
+        if let Some(entry) = self.lock().entries.get_mut(node) {
+            entry.doubts = doubts;
+        }
     }
 
     /// Records the notice in a node's heartbeat. Returns whether it differs from the last one.

@@ -1,6 +1,7 @@
 //! Formats that several binaries share (docs/reference/), and functions that all daemons need:
 //! they read the instance metadata, write files durably, and keep the daemon in memory.
 
+pub mod checks;
 pub mod clock;
 pub mod files;
 pub mod imds;

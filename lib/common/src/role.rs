@@ -44,6 +44,9 @@ pub struct Role {
     /// Roles that must serve before this one starts.
     #[serde(default)]
     pub after: Vec<String>,
+    /// Services that its node must reach. A slot on a node that does not is moved.
+    #[serde(default)]
+    pub needs: Vec<Need>,
     #[serde(default)]
     pub spread: Spread,
     pub resources: Option<Resources>,
@@ -151,6 +154,14 @@ pub enum Membership {
     #[default]
     None,
     Zookeeper,
+    Kafka,
+}
+
+/// A service that every node tries to reach ([`crate::checks`]).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Need {
+    S3,
     Kafka,
 }
 

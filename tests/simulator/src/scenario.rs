@@ -427,6 +427,7 @@ pub fn role(pref: u32, fencing: Fencing, membership: Membership, volume: bool) -
         volume,
         membership,
         after: Vec::new(),
+        needs: Vec::new(),
         spread_zones: true,
         memory_mib: 200,
         group: Group::Core,

@@ -7,8 +7,8 @@ use serde_json::Value;
 /// Every other crate, and the crates of this repository that it may use.
 const ALLOWED: &str = "
     vp-cluster:
-    vp-proto:
     vp-common:
+    vp-proto: vp-common
     vp-pki: vp-common
     vp-catalogue: vp-cluster vp-common
     vp-aws: vp-cluster vp-common

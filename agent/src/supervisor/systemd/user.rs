@@ -15,7 +15,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 use nix::unistd::User;
-use vp_common::files::change_owner;
+use vp_common::{checks, files::change_owner};
 
 use crate::durable::FileError;
 use crate::layout::Layout;
@@ -45,6 +45,18 @@ pub fn apply(layout: &Layout, unit: &Unit, command: &mut Command) -> Result<()> 
     for (directory, mode) in [(&layout.config_dir(slot), 0o750), (&unit.run_dir, 0o1770)] {
         restrict(directory, mode, lchown(directory, None, Some(gid)))?;
     }
+    if let Some(volume) = &unit.volume {
+        // A full volume must not keep the role from starting, and goes unchecked meanwhile.
+        let _ = create_check_file(layout, volume);
+    }
     command.uid(uid).gid(gid);
     Ok(())
+}
+
+/// The agent may write nothing else on a volume.
+fn create_check_file(layout: &Layout, volume: &str) -> io::Result<()> {
+    let agent_uid = layout.agent().metadata()?.uid();
+    let path = layout.volume(volume).join(checks::FILE_NAME);
+    fs::File::options().append(true).create(true).open(&path)?;
+    lchown(path, Some(agent_uid), None)
 }

@@ -15,13 +15,15 @@ pub use self::{
     tracker::{AlarmTracker, Notification},
 };
 use crate::{
+    checks,
     groups::{self, FIRST_START_ALARM_DELAY_MS},
     health::{self, SlotHealth, is_damaged, is_healthy},
     model::{
-        Alarm, AlarmKind, ClusterState, ExternalText, Observations, RoleName, RoleSpec, Slot,
-        SlotId, reconcile_timers,
+        Alarm, AlarmKind, CLUSTER, ClusterState, ExternalText, Observations, RoleName, RoleSpec,
+        Slot, SlotId, reconcile_timers,
     },
     planner::rebuilds::check_rebuild,
+    progress,
     symptoms::{CRASH_LOOP_EXITS, is_steady},
 };
 
@@ -66,9 +68,13 @@ pub fn active_alarms(state: &ClusterState, obs: &Observations) -> Vec<Alarm> {
     // What a running process reports, such as stalled jobs, usually follows from the others.
     let (reported, restart_loops): (Vec<_>, Vec<_>) =
         slots.partition(|alarm| matches!(alarm.kind, AlarmKind::Reported { .. }));
+    let stall = progress::find_stall(state, obs).map(|kind| Alarm::new(CLUSTER, kind));
+
+    let instances = checks::find_alarms(state, obs).into_iter();
     let instances =
-        health::low_disks(state, obs).into_iter().chain(groups::find_alarms(state, obs));
-    instances.chain(restart_loops).chain(failed_repairs).chain(roles).chain(reported).collect()
+        instances.chain(health::low_disks(state, obs)).chain(groups::find_alarms(state, obs));
+    let services = restart_loops.into_iter().chain(failed_repairs).chain(roles);
+    instances.chain(services).chain(stall).chain(reported).collect()
 }
 
 /// Disposable roles have no such alarm, because their slots move as soon as a lease has expired.

@@ -10,8 +10,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::checks::{Scope, list_coordinator_findings};
 use crate::model::{
-    Coordinators, Gate, GateReason, Member, MemberId, MemberState, coordinator_subject,
+    ClusterState, Coordinators, Gate, GateReason, Member, MemberId, MemberState, NodeId,
+    Observations, Symptom, coordinator_subject,
 };
 
 /// A learner that lacks at most this many entries has caught up. It receives them within one round
@@ -97,6 +99,48 @@ pub fn to_terminate(group: &Coordinators, observed: &ObservedGroup) -> Option<Me
         return None;
     }
     observed.learners.iter().copied().find(|id| !is_active(observed, *id) && is_gone(id))
+}
+
+/// What is done about a coordinator on which alone a check fails.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Repair {
+    /// It is the leader, and another one must decide.
+    StepDown,
+    Terminate {
+        slot: u32,
+        instance: NodeId,
+        symptom: Symptom,
+    },
+}
+
+/// A coordinator whose check has never passed stays, because its successor would hardly do better.
+pub fn plan_repair(
+    state: &ClusterState,
+    obs: &Observations,
+    observed: &ObservedGroup,
+) -> Option<Repair> {
+    let mut findings = list_coordinator_findings(state, obs);
+    findings.retain(|(_, finding)| finding.scope != Scope::Everywhere);
+    let &(slot, finding) = findings.first()?;
+    let is_only_one = findings.iter().all(|(other, _)| *other == slot);
+    if !is_only_one || !may_spare_voter(&state.coordinators, observed) {
+        return None;
+    }
+
+    let (id, member) = state.coordinators.of_slot(slot)?;
+    if id == observed.leader {
+        return Some(Repair::StepDown);
+    }
+    let is_faulty = finding.scope == Scope::Instance && finding.doubt.has_passed;
+    let instance = member.instance.clone().filter(|_| is_faulty && state.repair_pause.is_none())?;
+    Some(Repair::Terminate { slot, instance, symptom: finding.check.symptom() })
+}
+
+/// Whether the group keeps a majority without any one of its voters.
+fn may_spare_voter(group: &Coordinators, observed: &ObservedGroup) -> bool {
+    let is_settled = !observed.joint && observed.learners.is_empty() && group.leaving().is_none();
+    let serves = |id: &MemberId| *id == observed.leader || has_caught_up(observed, *id);
+    is_settled && observed.voters.len() >= 3 && observed.voters.iter().all(serves)
 }
 
 /// Removes a learner that is terminated, or that the state does not know.

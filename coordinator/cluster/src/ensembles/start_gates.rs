@@ -2,6 +2,7 @@
 
 use super::zookeeper::choose_join_mode;
 use crate::{
+    checks::find_obstacle,
     health::serving,
     model::{ClusterState, Gate, GateReason, Membership, Observations, ObservedVolume, SlotId},
 };
@@ -15,6 +16,10 @@ fn blocked_by(state: &ClusterState, obs: &Observations, id: &SlotId) -> Option<G
     let slot = state.slots.get(id)?;
     let role = state.role(id)?;
     let (holder, node) = state.holder(slot)?;
+    if let Some(obstacle) = find_obstacle(state, obs, id, slot) {
+        let symptom = obstacle.check.symptom();
+        return Some(GateReason::CheckFails { node: holder.clone(), symptom });
+    }
     if role.volume {
         let Some(volume) = &slot.volume else {
             let lost = slot.initialized;

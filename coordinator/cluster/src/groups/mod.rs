@@ -33,7 +33,7 @@ pub use report::{
 
 use self::managed::{ManagedGroup, list_managed};
 use crate::model::{
-    ClusterState, Gate, GateReason, NodeId, Observations, ScalingHistory, reconcile_timers,
+    ClusterState, Gate, GateReason, Group, NodeId, Observations, ScalingHistory, reconcile_timers,
 };
 
 /// Decides the next changes of all groups, and says what blocks the others.
@@ -57,6 +57,18 @@ pub fn decide(state: &ClusterState, obs: &Observations) -> Decision {
 /// Whether the leader terminates an instance that has not joined, so that it must not join now.
 pub fn is_given_up(state: &ClusterState, obs: &Observations, id: &NodeId) -> bool {
     list_managed(state, obs).any(|managed| managed.is_given_up(id))
+}
+
+/// Whether a worker's instance has yet to join, or its slots start for the first time.
+pub fn is_worker_booting(state: &ClusterState, obs: &Observations) -> bool {
+    let mut groups = list_managed(state, obs);
+    let Some(workers) = groups.find(|managed| managed.group == Group::Workers) else {
+        return false;
+    };
+
+    let is_starting = |id| state.held_by(id).any(|(_, slot)| !slot.initialized);
+    let has_unjoined = workers.list_unjoined().next().is_some() && !workers.status.join_failed;
+    has_unjoined || state.staying(Group::Workers, None).into_iter().any(|(id, _)| is_starting(id))
 }
 
 /// Updates the timers on which scaling depends. The leader calls this in each pass.

@@ -10,6 +10,7 @@ use super::{
     report::is_problem,
 };
 use crate::{
+    checks::find_own_fault,
     disruption::may_stop,
     driver_facts::read_running_tasks,
     health::{is_healthy, is_pod_healthy},
@@ -80,6 +81,7 @@ impl<'a> ManagedGroup<'a> {
             && refusing.is_some_and(|observed| observed.is_at_quota() || is_full(observed));
 
         let phase = match replacement.phase {
+            _ if self.is_paralysed(id) => ReplacementPhase::Terminating,
             ReplacementPhase::Launching if has_timed_out && replacement.why == Leave::Resize => {
                 let why = Halt::NotLaunched { replaced: id.clone() };
                 return Ok(Command::HaltResize { group: self.group, why });
@@ -90,6 +92,15 @@ impl<'a> ManagedGroup<'a> {
             _ => return Err(self.explain_drain(id, node)),
         };
         Ok(Command::AdvanceReplacement { node: id.clone(), phase })
+    }
+
+    /// Whether a node cannot write to its root disk. None of its slots serves, and its agent cannot
+    /// release them, so only its termination lets them move.
+    fn is_paralysed(self, id: &NodeId) -> bool {
+        let ManagedGroup { state, obs, .. } = self;
+        find_own_fault(state, obs, id) == Some(Symptom::RootDiskFails)
+            && !obs.root_disk(id).is_full()
+            && state.held_by(id).all(|(slot, _)| may_stop(state, obs, slot, &[]).is_ok())
     }
 
     /// A drain begins only if all slots of the node may stop. So nodes that share a quorum are

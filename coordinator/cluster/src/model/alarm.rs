@@ -146,6 +146,17 @@ pub enum AlarmKind {
     ResizeBlocked {
         gate: ExternalText,
     },
+    /// A check fails on a coordinator, in a zone or everywhere, for example on this instance.
+    CheckFails {
+        instance: String,
+        symptom: Symptom,
+        error: ExternalText,
+    },
+    /// Work waits, and none of it has advanced for so many seconds.
+    WorkStalled {
+        seconds: u64,
+        waits_for: ExternalText,
+    },
     /// An operator tests the delivery.
     Test,
 }
@@ -164,6 +175,7 @@ impl AlarmKind {
             Self::BelowMinimum { .. } => ("below_minimum", 0, 180),
             Self::BrakeOn { .. } => ("brake_on", 0, 60),
             Self::CertificateExpiring { .. } => ("certificate_expiring", 15, 60),
+            Self::CheckFails { .. } => ("check_fails", 0, 60),
             Self::CoordinatorDiverged { .. } => ("coordinator_diverged", 0, 0),
             Self::CoordinatorUnreachable => ("coordinator_unreachable", 30, 180),
             Self::CrashLoop { .. } => ("crash_loop", 0, 120),
@@ -182,6 +194,7 @@ impl AlarmKind {
             Self::S3Failing { .. } => ("s3_failing", 0, 60),
             Self::SnapshotOld { .. } => ("snapshot_old", 30, 180),
             Self::Test => ("test", 0, 0),
+            Self::WorkStalled { .. } => ("work_stalled", 0, 60),
         };
         Policy { code, delay_s, grace_s }
     }
@@ -265,6 +278,12 @@ impl fmt::Display for AlarmKind {
                 write!(f, "the certificates of {node} and {others} more nodes are expiring")
             }
             Self::ResizeBlocked { gate } => write!(f, "its resize is blocked: {gate}"),
+            Self::CheckFails { instance, symptom, error } => {
+                write!(f, "a check fails, as on {instance}: {symptom} ({error})")
+            }
+            Self::WorkStalled { seconds, waits_for } => {
+                write!(f, "no work has advanced for {seconds} s; it waits for {waits_for}")
+            }
             Self::Test => f.write_str("this is a test of the alarms, and nothing is wrong"),
             Self::Ec2Unavailable { seconds, error } => write!(
                 f,

@@ -27,6 +27,14 @@ pub enum Symptom {
     Unhealthy,
     #[error("a volume does not attach to it")]
     VolumeStuck,
+    #[error("it cannot write to its root disk")]
+    RootDiskFails,
+    #[error("it cannot write to a volume")]
+    VolumeFails,
+    #[error("it cannot reach S3")]
+    S3Unreachable,
+    #[error("it cannot reach Kafka")]
+    KafkaUnreachable,
 }
 
 impl Symptom {
@@ -42,6 +50,10 @@ impl Symptom {
             Self::CrashLoop => "its process keeps exiting",
             Self::HangLoop => "its process keeps hanging",
             Self::VolumeStuck => "its volume does not attach",
+            Self::RootDiskFails => "its node's disk takes no writes",
+            Self::VolumeFails => "its volume takes no writes",
+            Self::S3Unreachable => "it cannot reach S3",
+            Self::KafkaUnreachable => "it cannot reach Kafka",
             _ => "it does not serve",
         }
     }
@@ -109,4 +121,17 @@ pub struct RepairTimers {
     /// Since when the slots that have failed before have been serving steadily.
     pub steady_since_ms: BTreeMap<SlotId, u64>,
     pub disk_full_since_ms: BTreeMap<NodeId, u64>,
+    /// Since when each broker has been passing its probe.
+    pub broker_since_ms: BTreeMap<SlotId, u64>,
+    pub progress: ProgressTimer,
+}
+
+/// For how long work has been waiting without progress.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ProgressTimer {
+    /// The driver's count of advances in its latest report.
+    pub advances: u64,
+    /// When there last was no work, or a worker was booting for it.
+    pub excused_ms: u64,
+    pub stalled_since_ms: Option<u64>,
 }

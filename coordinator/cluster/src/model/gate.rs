@@ -148,6 +148,8 @@ pub enum GateReason {
     NodeNotBlamedYet,
     #[error("it has failed on {node}, and can run on no other node")]
     AwaitsNewNode { node: NodeId },
+    #[error("{} on {node}", .symptom.describe_slot())]
+    CheckFails { node: NodeId, symptom: Symptom },
     #[error("it runs, but {} has no majority", .slot.role)]
     AwaitsMajority { slot: SlotId },
     #[error("{}, and another node would hardly help", .symptom.describe_slot())]
@@ -283,6 +285,7 @@ impl GateReason {
             Self::OnlyCopy { slot, zone } => format!(
                 "a node joins in {zone}, or 'vpctl move {slot} --empty-disk' gives up the data"
             ),
+            Self::CheckFails { .. } => "that check passes, or another node can take it".to_owned(),
             Self::AwaitsMajority { slot } => format!(
                 "more members run; if enough do, 'vpctl logs {slot}' shows whether this one is \
                  broken, and 'vpctl alarms runbook below_minimum' what to do"

@@ -5,6 +5,7 @@
 //! `Display` of them, also for types that are not errors.
 
 mod alarm;
+mod check;
 mod command;
 mod coordinators;
 mod event;
@@ -24,6 +25,7 @@ mod spec;
 mod state;
 
 pub use alarm::*;
+pub use check::*;
 pub use command::*;
 pub use coordinators::*;
 pub use event::*;

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
+    check::Doubts,
     exit::Exit,
     fault::RepairTimers,
     group::{Group, Notice, ObservedAutoScalingGroup, ScalingHistory},
@@ -53,6 +54,7 @@ pub struct ObservedNode {
     /// The load of all CPUs, from 0 to 1000. It is 0 until it is measured.
     pub cpu_used_permille: u32,
     pub notice: Option<Notice>,
+    pub doubts: Doubts,
 }
 
 /// The phase of a slot's process, as its holder reported it.
@@ -195,6 +197,8 @@ pub struct ObservedCoordinator {
     pub zone: Zone,
     /// This is always true for the leader itself.
     pub answers: bool,
+    /// This is `None` until it has answered.
+    pub doubts: Option<Doubts>,
 }
 
 /// When the brake's limits were last exceeded (`failure_detector::record_brake`).

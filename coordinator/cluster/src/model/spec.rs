@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{
+    check::Need,
     group::{Group, GroupSpec},
     ids::RoleName,
 };
@@ -59,6 +60,9 @@ pub struct RoleSpec {
     pub membership: Membership,
     /// The roles that must serve before this one starts.
     pub after: Vec<RoleName>,
+    /// A slot does not serve on a node that cannot reach these.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub needs: Vec<Need>,
     pub spread_zones: bool,
     /// The memory that a slot needs.
     pub memory_mib: u32,

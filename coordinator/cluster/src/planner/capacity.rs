@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use crate::checks::{Scope, list_findings};
 use crate::model::{
-    ClusterState, Failure, GateReason, Group, Lifecycle, Node, NodeId, Observations, RoleName,
-    RoleSpec, Slot, SlotId, Zone,
+    Check, ClusterState, Failure, GateReason, Group, Lifecycle, Node, NodeId, Observations,
+    RoleName, RoleSpec, Slot, SlotId, Zone,
 };
 
 /// The score of a node for a slot. The lowest is best, and the order of the fields is the priority.
@@ -27,6 +28,8 @@ struct NodeCapacity<'a> {
     is_heard: bool,
     has_full_disk: bool,
     will_leave: bool,
+    /// The checks that fail here but not everywhere.
+    failed_checks: Vec<Check>,
     used_mib: u64,
     roles: Vec<&'a RoleName>,
 }
@@ -39,6 +42,7 @@ impl NodeCapacity<'_> {
             && !self.node.cordoned
             && self.node.fault.is_none()
             && self.is_heard
+            && !self.failed_checks.contains(&Check::RootDisk)
     }
 }
 
@@ -92,6 +96,11 @@ impl<'a> Capacity<'a> {
             is_heard: obs.is_heard(id),
             has_full_disk: obs.root_disk(id).is_full(),
             will_leave: node.leaving.is_some() || state.is_outdated(node),
+            failed_checks: list_findings(state, obs, id)
+                .into_iter()
+                .filter(|finding| finding.scope != Scope::Everywhere)
+                .map(|finding| finding.check.clone())
+                .collect(),
             used_mib: 0,
             roles: Vec::new(),
         };
@@ -154,7 +163,9 @@ impl<'a> Capacity<'a> {
     pub fn fits(&self, request: &PlacementRequest<'_>, node: &NodeId) -> bool {
         let Some(capacity) = self.nodes.get(node) else { return false };
         let used_mib = capacity.used_mib.saturating_add(u64::from(request.spec.memory_mib));
+        let is_unreachable = |need| capacity.failed_checks.contains(&Check::Reach(need));
         capacity.takes_slots()
+            && !request.spec.needs.iter().copied().any(is_unreachable)
             && used_mib <= u64::from(capacity.node.memory_mib)
             && !capacity.roles.contains(&request.role)
             && request.zone.is_none_or(|zone| capacity.node.zone == *zone)

@@ -8,6 +8,9 @@
 //! | rebuild | it is a quorum's member, has failed on two nodes, and the others have its data |
 //! | alarm | nothing else is left; it is moved or restarted again after growing pauses |
 //!
+//! A failing check (`checks`) ends the deadline at once. Its restart only kills the process, which
+//! does not start again until the check passes.
+//!
 //! Each step follows from `Slot::failures`, which is replicated, so a new leader continues.
 
 use super::{
@@ -15,9 +18,10 @@ use super::{
     rebuilds::check_rebuild,
 };
 use crate::{
+    checks::{Finding, Scope, find_obstacle},
     model::{
-        ClusterState, Failure, GateReason, Group, Lifecycle, NodeId, Observations, Slot, SlotId,
-        Symptom,
+        Check, ClusterState, Failure, GateReason, Group, Lifecycle, NodeId, Observations,
+        ObservedVolume, Phase, Slot, SlotId, Symptom,
     },
     symptoms::{find_symptom, is_out_of_service},
 };
@@ -58,6 +62,13 @@ pub(crate) fn choose_step(
     }
 
     let can_move = slot.node.is_none() && !slot.releasing;
+    let target = if can_move { capacity.best_node(&request) } else { None };
+    if let Some(obstacle) = find_obstacle(state, obs, id, slot)
+        && let Some(step) = choose_step_for_check(state, obs, id, obstacle, target.is_some())
+    {
+        return Some(step);
+    }
+
     let can_copy_data = state.has_peers(id) && slot.volume.is_some();
     let rebuild = (can_move && can_copy_data && has_failed_elsewhere)
         .then(|| check_rebuild(state, obs, id, slot));
@@ -65,7 +76,6 @@ pub(crate) fn choose_step(
         return Some(Step::Rebuild);
     }
 
-    let target = if can_move { capacity.best_node(&request) } else { None };
     let is_new = |node: &NodeId| slot.failures.iter().all(|earlier| earlier.node != *node);
     if target.is_some_and(is_new) {
         return Some(Step::Move);
@@ -89,6 +99,33 @@ pub(crate) fn choose_step(
         let no_step = GateReason::RepairFailed { slot: id.clone(), symptom };
         Step::Wait(rebuild.and_then(Result::err).unwrap_or(no_step))
     })
+}
+
+/// Returns `None` for a single volume, because the node or the volume may be at fault.
+fn choose_step_for_check(
+    state: &ClusterState,
+    obs: &Observations,
+    id: &SlotId,
+    obstacle: Finding<'_>,
+    has_target: bool,
+) -> Option<Step> {
+    let slot = &state.slots[id];
+    let phase = obs.phase(id, slot.generation);
+    let is_running = matches!(phase, Phase::Starting | Phase::Healthy | Phase::Unhealthy);
+    // A role that nothing can relieve is better off waiting, as live ingest does with its buffer.
+    let can_be_relieved = has_target || slot.node.is_some() || state.has_peers(id);
+    if is_running && can_be_relieved && !slot.releasing {
+        return Some(Step::Restart);
+    }
+
+    let symptom = obstacle.check.symptom();
+    let wait = Step::Wait(GateReason::CheckFails { node: slot.holder.clone()?, symptom });
+    match obstacle.check {
+        Check::Volume(id) if obs.volumes.get(id) == Some(&ObservedVolume::Failing) => Some(wait),
+        Check::Volume(_) if obstacle.scope == Scope::Instance => None,
+        _ if has_target => Some(Step::Move),
+        _ => Some(wait),
+    }
 }
 
 /// Whether the leader knows enough to blame a core node. A silent node may be able to take the slot

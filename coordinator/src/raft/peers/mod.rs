@@ -22,6 +22,8 @@ use vp_proto::v1::{peers_client::PeersClient, peers_server::PeersServer};
 
 mod link;
 
+use vp_common::checks::Checks;
+
 use self::link::{Link, OutboundMessage};
 use super::{Outbox, RaftHandle};
 use crate::trust::{Trust, calling_coordinator};
@@ -99,15 +101,17 @@ impl Network {
         }
     }
 
-    /// The service tells peers which instance this is, and the indexes and hashes that `state_hash`
-    /// returns.
+    /// The service tells peers which instance this is, the indexes and hashes that `state_hash`
+    /// returns, and how its checks fare.
     pub fn service(
         &self,
         raft: RaftHandle,
         instance: &str,
         state_hash: StateHash,
+        checks: Checks,
     ) -> PeersServer<PeersApi> {
         PeersServer::new(PeersApi {
+            checks,
             network: self.0.clone(),
             raft,
             state_hash,
@@ -214,6 +218,7 @@ pub struct Hashed {
 pub type StateHash = Arc<dyn Fn() -> Hashed + Send + Sync>;
 
 pub struct PeersApi {
+    checks: Checks,
     network: Arc<Shared>,
     raft: RaftHandle,
     state_hash: StateHash,
@@ -331,6 +336,7 @@ impl vp_proto::v1::peers_server::Peers for PeersApi {
             leader_id: status.leader,
             applied,
             state_hash,
+            doubts: vp_proto::v1::Doubt::list(&self.checks),
             instance_id: self.instance.clone(),
             max_apply_version: vp_cluster::apply::version::LATEST,
             refused_envelopes: self.network.refused.load(Ordering::Relaxed),
