@@ -15,7 +15,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from pyspark import SparkContext
 from pyspark.sql import SparkSession
 
-from vpdriver import events, fence, heartbeat, masters, progress, session
+from vpdriver import events, fence, heartbeat, masters, objects, progress, session
 from vpdriver.checkpoint import Checkpoint
 from vpdriver.errors import Fenced
 from vpdriver.executors import Executors
@@ -32,6 +32,8 @@ from vpdriver.waiting import retry, stopping
 # Spark is polled, because no event announces a new worker. Steps in between do not call the JVM.
 REFRESH_EVERY_S = 0.25
 IDLE_REFRESH_EVERY_S = 1.0
+# The driver does not serve once S3 has answered none of its requests for this long.
+MAX_S3_OUTAGE_S = 15.0
 
 
 def run_intake(settings: Settings, processor: Processor) -> None:
@@ -92,11 +94,16 @@ def report_to_agent(
     launches: LaunchMonitor,
     now: float,
 ) -> None:
+    if objects.measure_outage_s() >= MAX_S3_OUTAGE_S:
+        progress.write_refusal(settings.run_dir, "the driver cannot use S3")
+        return
+
     progress.write(
         settings.run_dir,
         settings.generation,
         counts=processor.count_jobs(),
         alarm=processor.describe_alarm(),
+        progress=processor.describe_progress(now),
         demand=processor.estimate_demand(now),
         busy={address: load.tasks for address, load in executors.loads.items() if load.tasks},
         oldest_jobs=processor.dispatcher.find_oldest_jobs(),

@@ -6,6 +6,7 @@ volume: false
 membership: none
 # Kafka is not listed, because batches and large uploads do not need it.
 after: [spark-master]
+needs: [s3, kafka]
 spread: none
 resources: {memory_mib: 700}
 passwords: [spark, kafka_driver]
@@ -58,7 +59,7 @@ probe:
     expect: >-
       "generation": {{ slot.generation }},.*"counts": "(?<counts>[^"]*)",
       "events": "(?<events>[^"]*)",
-      "alarm": "(?<alarm>[^"]*)",
+      "alarm": "(?<alarm>[^"]*)", "progress": "(?<progress>[^"]*)",
       "work_s": "(?<work_s>[0-9]*)", "tasks": "(?<tasks>[0-9]*)",
       "stuck": "(?<stuck>[^"]*)", "busy": "(?<busy>[^"]*)", "faulty": "(?<faulty>[^"]*)"
 liveness:

@@ -4,6 +4,8 @@ import os
 import signal
 import sys
 
+import pytest
+
 HERE = os.path.dirname(__file__)
 sys.path[:0] = [HERE, os.path.dirname(HERE), os.path.join(HERE, "../../../tests/helpers")]
 os.environ["VP_TRANSCODER"] = os.path.abspath(os.path.join(HERE, "../../../bin/vp-worker"))
@@ -13,3 +15,8 @@ os.environ.setdefault(
 
 # As after Ctrl-C, pytest then ends its fixtures. Their servers have sessions of their own.
 signal.signal(signal.SIGTERM, signal.default_int_handler)
+
+
+@pytest.fixture(autouse=True)
+def forget_events(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("vpdriver.events._pending", {})

@@ -96,9 +96,9 @@ class Simulation:
     def cancel(self, group: str) -> None:
         self.cancelled.append(group)
         if canary := self.stuck_canaries.pop(group, None):
-            canary.set_result(build_failure("interrupted", "cancelled through Spark"))
+            canary.set_result(build_failure("lost", "cancelled through Spark"))
         if self.cancelled_attempts_respond:
-            self.outcomes[group] = build_failure("interrupted", "cancelled through Spark")
+            self.outcomes[group] = build_failure("lost", "cancelled through Spark")
 
     # Ingest
 

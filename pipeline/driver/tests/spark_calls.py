@@ -45,7 +45,7 @@ def list_runs() -> list[tuple[str, str]]:
     return [(task["address"], task["status"]) for task in job["tasks"]] if job else []
 
 
-wait_until(lambda: executors.loads == {worker: Load(cores=2, tasks=0)})
+wait_until(lambda: executors.loads == {worker: Load(cores=2, tasks=0, executors=["0"])})
 assert read_newest_job(context, "group") is None
 assert collect_on(context.parallelize([-1], 1).map(abs), [worker]) == [1]
 
@@ -59,7 +59,7 @@ with contextlib.suppress(Py4JError):
     raise AssertionError("the call has no deadline")
 jvm_calls.limit()
 
-wait_until(lambda: executors.loads == {worker: Load(cores=2, tasks=1)})
+wait_until(lambda: executors.loads == {worker: Load(cores=2, tasks=1, executors=["0"])})
 wait_until(lambda: list_runs() == [(worker, "RUNNING")])
 
 Path("release").write_text("")

@@ -15,6 +15,7 @@ def write_progress(directory: Path, busy: dict[str, int]) -> Any:
         generation=1,
         counts={},
         alarm="",
+        progress="",
         demand=None,
         busy=busy,
         oldest_jobs={"10.0.0.1": "7f3"},
@@ -35,7 +36,7 @@ def test_the_fact_busy_is_cut_between_workers_and_unknown_work_is_empty(tmp_path
     assert 4000 < len(state["busy"]) <= progress.MAX_FACT_LENGTH
     assert all(entry.endswith("=16") for entry in state["busy"].split(","))
 
-    names = ("alarm", "work_s", "tasks", "stuck")
+    names = ("progress", "work_s", "tasks", "stuck")
     assert list(state.items())[-6:-2] == [(name, "") for name in names]
 
 

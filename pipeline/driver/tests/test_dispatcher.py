@@ -7,8 +7,8 @@ import pytest
 
 from fakes import JOB, OTHER_JOB, build_success
 from simulation import KEEPS_RUNNING, TARGET_S, TIMEOUT_S, Simulation
-from vpdriver import keys
-from vpdriver.blocks import Block
+from vpdriver import events, keys
+from vpdriver.blocks import Block, name_partition
 from vpdriver.processor import Processor
 from vpdriver.transcoder import build_failure
 
@@ -39,7 +39,18 @@ def test_blocks_that_never_arrive_are_waited_for_only_while_there_are_workers() 
     sim.run_for(110)
     assert sim.started_tasks == ["chunk-0", "chunk-1"]
     assert sim.run_to_end()["state"] == "done"
-    assert "blocks are missing, starting without them" in sim.log_messages
+    assert "Kafka has not delivered blocks" in sim.log_messages
+
+
+def test_an_upload_is_read_instead_as_soon_as_kafka_has_nothing_more_to_deliver() -> None:
+    sim = Simulation()
+    sim.add_upload()
+    del sim.store.objects[keys.block(JOB, "1")]
+    for _ in range(20):
+        sim.driver.supervisor.kafka_drained_at = sim.now
+        sim.step(1)
+    assert sim.read_result()["state"] == "done"
+    assert f"Kafka has not delivered blocks: {name_partition(JOB)}" in events.offer(sim.now)
 
 
 def test_every_core_gets_a_task_in_a_thread_as_soon_as_it_is_there() -> None:

@@ -126,6 +126,31 @@ def test_the_intake_survives_a_hung_python_worker_and_a_frozen_broker(region: Re
         assert "runId" not in line["cause"]
 
 
+def test_a_corrupt_record_is_skipped_and_later_ones_are_read(region: Region) -> None:
+    region.start_driver(1)
+    wait_until("the query runs", lambda: region.read_log(1, "query started"))
+    for number, value in enumerate([b"first", b"second", b"third"]):
+        region.produce([make_record(JOB, number, value)])
+
+    # No record is read before there is a worker.
+    segments = Path(region.directory).glob("kafka/video-blocks-*/*.log")
+    [segment] = [path for path in segments if b"third" in path.read_bytes()]
+    with segment.open("r+b") as file:
+        file.seek(segment.read_bytes().index(b"second"))
+        file.write(b"S")
+
+    def count_stored() -> int:
+        return sum(line["records"] for line in region.read_log(1, "batch stored"))
+
+    region.start_worker(6)
+    wait_until("the other two are stored", lambda: count_stored() == 2)
+    [event] = region.read_log(1, "corrupt records skipped")
+    assert event["subject"] == segment.parent.name
+
+    region.produce([make_record(JOB, 3, b"fourth")])
+    wait_until("a later record is stored", lambda: count_stored() == 3)
+
+
 def run_scenario(
     region: Region, tmp_path: Path, report_within_s: float, leave_within_s: float
 ) -> None:

@@ -28,11 +28,6 @@ JUNK = [
 ]
 
 
-@pytest.fixture(autouse=True)
-def forget_events(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(events, "_pending", {})
-
-
 @pytest.mark.parametrize("junk", JUNK)
 @pytest.mark.parametrize(
     ("make_key", "state"),
@@ -248,3 +243,14 @@ def test_events_are_offered_ten_at_a_time_in_a_form_that_the_probe_can_read() ->
 
     events.offer(60)
     assert events.offer(61).strip() == "lost: 10: a"
+
+
+def test_a_task_that_s3_interrupts_for_a_day_fails() -> None:
+    sim = Simulation()
+    sim.add_upload()
+    sim.outcomes["chunk-1"] = build_failure("interrupted", "access denied")
+    sim.run_for(23 * 3600, step_s=600)
+    assert sim.read_result()["state"] == "processing"
+
+    sim.run_for(2 * 3600, step_s=600)
+    assert "for a day: access denied" in sim.run_to_end()["reason"]

@@ -23,11 +23,6 @@ from vpdriver.transcoder import build_failure
 LATENCY_S = 0.06
 
 
-@pytest.fixture(autouse=True)
-def forget_events(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(events, "_pending", {})
-
-
 @pytest.fixture
 def sim() -> TimedSimulation:
     return TimedSimulation(cores=4, latency_s=LATENCY_S, task_s=10)

@@ -59,7 +59,7 @@ def test_a_task_waits_for_the_later_segments_that_its_function_needs() -> None:
     assert sim.started_tasks == ["live-0"]
     assert sim.broadcast.pending["rows-0"]["blocks"] == [0, 1, 2]
 
-    sim.broadcast.add_blocks({2}, sim.now)
+    sim.broadcast.add_blocks({2})
     sim.send_segments(video_s=0)
     assert sim.run_to_end()["state"] == "done"
     assert list_rows_tasks(sim) == [0, 1, 2]
@@ -140,6 +140,19 @@ def test_blocks_that_are_late_but_keep_arriving_are_not_given_up() -> None:
     delay_segments = 20
     for number in range(1, 80):
         sim.send_segments(has_arrived=False)
-        sim.broadcast.add_blocks({max(0, number - delay_segments)}, sim.now)
+        sim.broadcast.add_blocks({max(0, number - delay_segments)})
         sim.run_for(2)
-    assert "blocks are missing, starting without them" not in sim.log_messages
+    assert "Kafka has not delivered blocks" not in sim.log_messages
+
+
+def test_a_block_is_lost_only_if_kafka_was_drained_after_its_segment_was_written() -> None:
+    sim = LiveSimulation(rows_lookahead_s=0)
+    broadcast_for(sim, 2)
+    sim.driver.supervisor.kafka_drained_at = sim.now
+    sim.send_segments(has_arrived=False)
+    sim.run_for(60)
+    assert "rows-2" not in sim.started_tasks
+
+    sim.driver.supervisor.kafka_drained_at = sim.now
+    sim.run_for(6)
+    assert "rows-2" in sim.started_tasks

@@ -25,11 +25,6 @@ KAFKA_TIMEOUT = "Caused by: org.apache.kafka.common.errors.TimeoutException: lis
 BAD_OFFSETS = "java.lang.IllegalStateException\n\tat org.apache.spark.sql.kafka010.JsonUtils"
 
 
-@pytest.fixture(autouse=True)
-def forget_events(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(events, "_pending", {})
-
-
 class Fixture:
     def __init__(self) -> None:
         self.query = Mock()
@@ -110,19 +105,6 @@ def test_failures_of_kafka_or_a_worker_cost_neither_the_checkpoint_nor_the_drive
         fixture.run([QueryFailed("why", trace, workers)])
     assert fixture.store.objects
     assert set(fixture.suspects) == suspects
-
-
-def test_a_worker_is_faulty_if_only_it_keeps_failing_to_read_kafka() -> None:
-    fixture = Fixture()
-    on_worker = QueryFailed("why", KAFKA_TIMEOUT, {WORKER})
-    for _ in range(5):
-        fixture.run([Activity("noon"), on_worker])
-        fixture.run([QueryFailed("why", KAFKA_TIMEOUT, workers=set())])
-        fixture.run([on_worker])
-    fixture.fleet.declare_faulty.assert_not_called()
-
-    fixture.run([on_worker])
-    fixture.fleet.declare_faulty.assert_called_once_with(WORKER)
 
 
 def test_other_failures_discard_the_checkpoint_and_finally_end_the_driver() -> None:

@@ -3,7 +3,7 @@
 import pytest
 
 from fakes import JOB, OTHER_JOB
-from simulation import KEEPS_RUNNING, TIMEOUT_S, Simulation
+from simulation import KEEPS_RUNNING, TIMEOUT_S, LiveSimulation, Simulation
 from vpdriver import keys
 from vpdriver.progress import Demand
 from vpdriver.transcoder import build_failure
@@ -135,3 +135,57 @@ def test_each_job_and_attempt_is_counted_once() -> None:
     sim.start_driver(generation=6)
     sim.run_for(10)
     assert read_counts() == {}
+
+
+def read_stall(sim: Simulation) -> tuple[int, str]:
+    _, stalled_s, cause = sim.driver.describe_progress(sim.now).split(",")
+    return int(stalled_s), cause
+
+
+def test_the_driver_says_what_waiting_work_waits_for() -> None:
+    sim = Simulation()
+    sim.step()
+    assert read_stall(sim) == (0, "")
+
+    sim.submit()
+    sim.run_for(10)
+    assert read_stall(sim)[1] == "ingest"
+
+    sim.cores = 0
+    sim.add_upload(chunks=1)
+    del sim.store.objects[keys.block(JOB, "0")]
+    sim.run_for(35)
+    assert read_stall(sim) == (34, "worker")
+
+    # A further upload does not help those that wait.
+    sim.add_upload(OTHER_JOB, chunks=1)
+    del sim.store.objects[keys.block(OTHER_JOB, "0")]
+    sim.run_for(35)
+    assert read_stall(sim) == (69, "worker")
+
+    sim.cores = 2
+    sim.step(1)
+    assert read_stall(sim) == (70, "kafka")
+
+    sim.run_to_end()
+    sim.run_to_end(OTHER_JOB)
+    assert read_stall(sim) == (0, "publish")
+
+
+def test_a_long_task_is_progress_and_repeating_a_failed_one_is_not() -> None:
+    sim = Simulation()
+    sim.add_upload(chunks=0)
+    sim.outcomes["unchunked"] = KEEPS_RUNNING
+    sim.run_for(100)
+    assert read_stall(sim) == (0, "task")
+
+    sim.outcomes["unchunked"] = build_failure("interrupted", "away")
+    sim.run_for(100)
+    assert read_stall(sim) == (100, "retry")
+
+
+def test_a_broadcast_that_waits_for_its_publisher_is_no_waiting_work() -> None:
+    sim = LiveSimulation()
+    sim.send_segments()
+    sim.run_for(100)
+    assert read_stall(sim) == (0, "")

@@ -2,6 +2,7 @@
 
 import itertools
 import re
+import zlib
 from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NamedTuple
@@ -23,6 +24,11 @@ class Block(NamedTuple):
     @property
     def key(self) -> str:
         return keys.block(self.job_id, str(self.number))
+
+
+def name_partition(job_id: str) -> str:
+    """Names the partition with a job's records. librdkafka chooses it by the CRC-32 of the key."""
+    return f"{TOPIC}-{zlib.crc32(job_id.encode()) % PARTITIONS}"
 
 
 def decode(

@@ -50,6 +50,8 @@ DROPPED_NOTE = (
 
 
 class BroadcastJob(Job):
+    # Kafka has a segment's blocks before its record is written.
+    block_grace_s = 2.0
     # This is long because there is no upload to read instead: a segment that starts without its
     # blocks stays empty in the recording.
     block_timeout_s = 1800.0
@@ -227,19 +229,8 @@ class BroadcastJob(Job):
         else:
             super().give_up_task(task_name, state, reason)
 
-    def add_blocks(self, numbers: set[int], now: float) -> None:
-        """Later blocks keep arriving after a lost one, so they must not extend its timeout."""
-        oldest_missing = min(self.missing_blocks, default=math.inf)
-        if any(number <= oldest_missing for number in numbers):
-            super().add_blocks(numbers, now)
-        else:
-            self.arrived_blocks |= numbers
-
-    def give_up_blocks(self) -> None:
-        """While blocks arrive, the newest missing ones are only on their way."""
-        newest = max(self.arrived_blocks, default=0)
-        overtaken = {number for number in self.missing_blocks if number < newest}
-        self.arrived_blocks |= overtaken or self.missing_blocks
+    def give_up_blocks(self, numbers: set[int]) -> None:
+        self.arrived_blocks |= numbers
 
     @property
     def has_long_tasks(self) -> bool:

@@ -20,10 +20,24 @@ class Checkpoint:
         """`directory` is the key prefix of this driver's generation."""
         self.store = store
         self.prefix = f"{directory}q/"
-        # This is Spark's option `startingOffsets`, which applies only to an empty checkpoint.
-        self.starting_offsets = "earliest"
+        # An empty checkpoint begins at these offsets by partition, or else at the earliest.
+        self.initial_offsets: dict[int, int] = {}
         self.failed_at = 0.0
         self.commits_at_failure: set[str] | None = None
+
+    @property
+    def starting_offsets(self) -> str:
+        """The value of Spark's option `startingOffsets`."""
+        return json.dumps({TOPIC: self.initial_offsets}) if self.initial_offsets else "earliest"
+
+    def read_ranges(self, batch: int) -> dict[int, range]:
+        """Returns the offsets that Spark has planned for a batch, by partition.
+
+        The result is empty if its file is damaged. Raises Interrupted.
+        """
+        starts = self._read_offsets(batch - 1) or self.initial_offsets
+        ends = self._read_offsets(batch) or {}
+        return {partition: range(starts.get(partition, 0), end) for partition, end in ends.items()}
 
     def list_commits(self) -> set[str]:
         return self.store.list_names(f"{self.prefix}commits/")
@@ -54,15 +68,15 @@ class Checkpoint:
         # behind everything that Kafka has kept of the last day.
         newest_first = sorted((int(name) for name in commits if name.isdecimal()), reverse=True)
         intact_offsets = filter(None, map(self._read_offsets, newest_first))
-        self.starting_offsets = next(intact_offsets, self.starting_offsets)
+        self.initial_offsets = next(intact_offsets, self.initial_offsets)
 
         events.record("checkpoint discarded", self.prefix, cause)
         # In this order the marker of a directory is deleted after its files.
         for name in sorted(self.store.list_names(self.prefix), reverse=True):
             self.store.delete(self.prefix + name)
 
-    def _read_offsets(self, batch: int) -> str | None:
-        """Returns where a batch has ended, as JSON, or None if its file is missing or damaged."""
+    def _read_offsets(self, batch: int) -> dict[int, int] | None:
+        """Returns a batch's end in each partition, or None if its file is missing or damaged."""
         body, _ = self.store.get(f"{self.prefix}offsets/{batch}") or (b"", None)
         try:
             # The lines before the last one have Spark's version and settings.
@@ -71,6 +85,4 @@ class Checkpoint:
         except (LookupError, RecursionError, TypeError, ValueError):
             return None
 
-        if find_fault(list(offsets.values()), list[int]):
-            return None
-        return json.dumps({TOPIC: offsets})
+        return None if find_fault(list(offsets.values()), list[int]) else offsets

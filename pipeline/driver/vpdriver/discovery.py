@@ -200,6 +200,9 @@ class Discovery:
         if not plan or plan["job"] != job_id:
             raise Damaged(keys.plan(job_id), "it is not the plan of this job")
 
+        if self.registry.waits_for == "ingest":
+            self.registry.note_advance()
+
         if "renditions" in plan["input"]:
             window = claim.get("live") if claim else None
             return BroadcastJob(plan, plan["input"], window, self.loop.now)

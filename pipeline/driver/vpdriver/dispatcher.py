@@ -5,7 +5,7 @@ import sys
 import threading
 import time
 from collections import Counter, deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
@@ -14,11 +14,11 @@ from . import retries
 from .allocator import Allocator
 from .fleet import Fleet, Workers
 from .health import name_symptom
-from .job import MIN_STRAGGLER_S, Attempt, Job
+from .job import Attempt, Job, Stage
 from .log import log
 from .records import FailedAttempt, Outcome, Request, Task
 from .registry import Registry
-from .retries import Decision, Failure
+from .retries import Candidates, Decision, Failure
 from .tracing import MAX_REASON_LENGTH
 
 # result.json is written every second, so it has only the newest failures, with short reasons.
@@ -30,8 +30,12 @@ MAX_TRACEBACK_LENGTH = 3000
 
 # An attempt that takes this many times as long as it should makes its worker suspect.
 SLOW_FACTOR = 5
+# Requests to S3 alone can make a shorter attempt that slow.
+MIN_SLOW_S = 2.0
 # Until an attempt has ended, only a rough estimate says how long it should take.
 MIN_OVERDUE_S = 60.0
+# A worker ends an attempt that hangs sooner than this, so one that still runs is advancing.
+ADVANCING_AFTER_S = 45.0
 
 
 @dataclass(frozen=True)
@@ -74,6 +78,7 @@ class Dispatcher:
 
     def fill_free_cores(self, now: float) -> None:
         jobs = self.registry.active_jobs.values()
+        self.fleet.reserved.clear()
         for attempt in self._list_running():
             if job := self.registry.active_jobs.get(attempt.job_id):
                 with self.contain_bugs(job.id):
@@ -85,12 +90,11 @@ class Dispatcher:
         # This starts the canaries, so that they get a free core before any task.
         self.fleet.update(Counter(attempt.worker.address for attempt in self._list_running()), now)
 
-        usable = self.fleet.list_usable()
-        free = self.fleet.list_free()
-        failing_jobs = [job for job in jobs if job.failures]
+        candidates = self._list_candidates()
+        failing_jobs = [job for job in jobs if job.failures or job.held]
         for job in failing_jobs:
             with self.contain_bugs(job.id):
-                _decide_retries(job, usable, free, now)
+                self._decide_retries(job, candidates, now)
 
         choices = self.allocator.choose(jobs, self.fleet.count_cores(), now)
         while self.fleet.list_free() and (choice := next(choices, None)):
@@ -98,12 +102,33 @@ class Dispatcher:
             with self.contain_bugs(job.id):
                 # An earlier choice may have taken the only core that suited this retry.
                 if task["name"] in job.failures:
-                    _decide_retries(job, usable, self.fleet.list_free(), now)
-                if task["name"] not in job.held:
+                    self._decide_retries(job, self._list_candidates(), now)
+                if task["name"] not in job.held and self.fleet.list_free():
                     self._start(job, task, now)
             if not self.registry.is_active(job):
                 # The remaining choices may name the suspended job.
                 break
+
+    def _list_candidates(self) -> Candidates:
+        return Candidates(self.fleet.list_usable(), self.fleet.list_free(), self.fleet.list_idle())
+
+    def _decide_retries(self, job: Job, workers: Candidates, now: float) -> None:
+        job.held.clear()
+        for name, failures in list(job.failures.items()):
+            if job.is_halted or name in job.running:
+                continue
+            decision = retries.decide(failures, workers, job.retry_patience_s, now)
+            if decision is Decision.GIVE_UP:
+                job.give_up_task(name, failures[-1].state, failures[-1].reason)
+            elif decision is not Decision.RETRY:
+                job.held.add(name)
+            if decision is Decision.CLEAR_WORKER:
+                self.fleet.reserved.add(failures[-1].address)
+
+        # The other parts of a file probably kill executors too, so one task decides for all.
+        suspects = (name for name in job.failures if retries.plan_isolation_s(job.failures[name]))
+        if job.stage is not Stage.LIVE and (suspect := next(suspects, None)):
+            job.held |= job.pending.keys() - {suspect}
 
     def find_oldest_jobs(self) -> dict[str, str]:
         """Returns the job of the oldest attempt on each worker, by the worker's address."""
@@ -118,6 +143,12 @@ class Dispatcher:
         """The worker itself ends an attempt that hangs, so this handles only what it cannot."""
         if job.runs_function:
             attempt.worker.function_ran_at = now
+
+        failures = job.failures.get(attempt.task, ())
+        if _is_advancing(attempt, failures, now):
+            self.registry.note_advance()
+        if now - attempt.started_at < retries.plan_isolation_s(failures):
+            self.fleet.reserved.add(attempt.worker.address)
 
         overdue_s = max(MIN_OVERDUE_S, SLOW_FACTOR * attempt.expected_s)
         if attempt.worker.is_quarantined:
@@ -151,7 +182,8 @@ class Dispatcher:
         failures = job.failures.get(name, ())
         failed_on = [failure.address for failure in failures]
         running_on = [twin.worker.address for twin in job.running.get(name, ())]
-        worker = self.fleet.take_core(avoided=failed_on + running_on)
+        is_isolated = retries.plan_isolation_s(failures) > 0
+        worker = self.fleet.take_core(failed_on + running_on, is_isolated, now)
         if job.runs_function:
             worker.function_ran_at = now
 
@@ -222,16 +254,32 @@ class Dispatcher:
         if state not in ("done", "cancelled"):
             # If the task has another attempt, that goes on, because its worker may be healthier.
             self._record_failure(attempt, outcome)
-            check = attempt.worker.request_check()
-            failure = Failure(state, outcome.get("reason"), attempt.started_at, now, check)
-            job.add_failure(attempt.task, failure)
+            job.add_failure(attempt.task, self._build_failure(job, attempt, outcome, now))
             return
 
         if state == "done":
             self.registry.totals["attempts_done"] += 1
+            self.registry.note_advance()
             _compare_workers(job, attempt, outcome, now)
         self.cancel(job, [attempt.task], now)
         job.apply_outcome(attempt.task, outcome, now)
+
+    def _build_failure(self, job: Job, attempt: Attempt, outcome: Outcome, now: float) -> Failure:
+        worker = attempt.worker
+        neighbours = (other for other in self._list_running() if other.worker is worker)
+        if outcome["state"] == "lost" and any(other.job_id != job.id for other in neighbours):
+            worker.shared_loss_at = now
+
+        earlier = job.failures.get(attempt.task)
+        return Failure(
+            state=outcome["state"],
+            reason=outcome.get("reason"),
+            started_at=attempt.started_at,
+            ended_at=now,
+            check=worker.request_check(),
+            first_ended_at=earlier[0].first_ended_at if earlier else now,
+            was_alone=worker.shared_loss_at <= attempt.started_at,
+        )
 
     def _count_cpu_time(self, attempt: Attempt, reported_s: float | None, now: float) -> None:
         cpu_s = attempt.estimate_cpu_s(now) if reported_s is None else reported_s
@@ -250,26 +298,29 @@ class Dispatcher:
         entry.failed_attempts = [*entry.failed_attempts, failure][-MAX_FAILED_ATTEMPTS:]
 
 
-def _decide_retries(job: Job, usable: set[str], free: set[str], now: float) -> None:
-    job.held.clear()
-    for name, failures in list(job.failures.items()):
-        if job.is_halted or name in job.running:
-            continue
-        decision = retries.decide(failures, usable, free, job.retry_patience_s, now)
-        if decision is Decision.WAIT:
-            job.held.add(name)
-        elif decision is Decision.GIVE_UP:
-            job.give_up_task(name, failures[-1].state, failures[-1].reason)
+def _is_advancing(attempt: Attempt, failures: Sequence[Failure], now: float) -> bool:
+    """A retry advances only once it has got further than before, unless it has merely lost one
+    worker, as a long task on spot instances often does.
+    """
+    durations_s = [failure.ended_at - failure.started_at for failure in failures]
+    is_excused = [failure.state for failure in failures] == ["lost"]
+    repeated_s = 0 if is_excused else max(durations_s, default=0)
+    return now - attempt.started_at > ADVANCING_AFTER_S + repeated_s
 
 
 def _compare_workers(job: Job, success: Attempt, outcome: Outcome, now: float) -> None:
     """Draws conclusions from a finished task about all workers that have attempted it."""
     success.worker.note_success()
-    if outcome["spent_s"] > max(MIN_STRAGGLER_S, SLOW_FACTOR * (outcome.get("cpu_s") or 0)):
+    cpu_s = outcome.get("cpu_s")
+    if cpu_s is not None and outcome["spent_s"] > max(MIN_SLOW_S, SLOW_FACTOR * cpu_s):
         success.worker.note_slow_task(now)
 
     for failure in job.failures.get(success.task, ()):
-        if failure.check.worker is not success.worker and not outcome.get("is_degraded"):
+        # Another job's task may have killed the executor.
+        is_explained = outcome.get("is_degraded") or (
+            failure.state == "lost" and not failure.was_alone
+        )
+        if failure.check.worker is not success.worker and not is_explained:
             symptom = name_symptom(failure.state)
             failure.check.worker.add_strike(job.id, failure.started_at, symptom, now)
             # If workers finish each other's failed tasks, the cause is not one of them.

@@ -125,7 +125,7 @@ def _describe_loss(job: SparkJob | None, default_reason: str) -> Outcome:
     """Says why the first run of a task has ended without a response."""
     first_error = job["tasks"][0]["error"] if job and job["tasks"] else ""
     without_stack, _, _ = (first_error or default_reason).partition("\n\tat ")
-    return transcoder.build_failure("interrupted", without_stack[:300])
+    return transcoder.build_failure("lost", without_stack[:300])
 
 
 def collect_on(rdd: RDD[Any], addresses: list[str]) -> list[Any]:

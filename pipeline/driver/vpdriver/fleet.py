@@ -5,7 +5,7 @@ import math
 import sys
 import threading
 from collections import Counter, deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, Sequence, Set
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
@@ -32,6 +32,7 @@ class Load(NamedTuple):
     cores: int
     # These include the tasks of the Kafka intake.
     tasks: int
+    executors: Sequence[str] = ()
 
 
 class Workers(Protocol):
@@ -61,6 +62,7 @@ class Worker:
     spark_tasks: int = 0
     canary: Canary | None = None
     last_turn: float = -math.inf
+    executors: Set[str] = frozenset()
 
     @property
     def is_usable(self) -> bool:
@@ -73,7 +75,7 @@ class Worker:
 
 
 class Fleet:
-    """Other threads may only call `suspect` and `declare_faulty`, and read `intake_addresses`."""
+    """Other threads may only call `suspect`, and read `intake_addresses`."""
 
     def __init__(self, spark: Workers, wake: threading.Event) -> None:
         """`wake` is set whenever a canary has ended."""
@@ -81,7 +83,8 @@ class Fleet:
         self.wake = wake
         self.workers: dict[str, Worker] = {}
         self.suspects: deque[str] = deque()
-        self.declared_faulty: deque[str] = deque()
+        # No further task may start on these workers.
+        self.reserved: set[str] = set()
         # While a worker is quarantined, the Kafka intake may use only these. Otherwise it is empty.
         self.intake_addresses: list[str] = []
         self.serial_numbers = itertools.count()
@@ -90,10 +93,6 @@ class Fleet:
     def suspect(self, address: str) -> None:
         """Has a worker checked with canaries."""
         self.suspects.append(address)
-
-    def declare_faulty(self, address: str) -> None:
-        """Reports a worker for a fault that no canary would show."""
-        self.declared_faulty.append(address)
 
     def update(self, attempts: Counter[str], now: float) -> None:
         """Follows Spark's workers, and starts and ends canaries. `attempts` is by address."""
@@ -106,14 +105,9 @@ class Fleet:
         while self.suspects:
             if suspect := self.workers.get(self.suspects.popleft()):
                 suspect.health.request_check()
-        while self.declared_faulty:
-            if faulty := self.workers.get(self.declared_faulty.popleft()):
-                faulty.health.quarantine("fails", now)
 
         for address, worker in list(self.workers.items()):
-            worker.cores, worker.spark_tasks = loads.get(address, Load(cores=0, tasks=0))
-            worker.attempts = attempts[address]
-            worker.health.has_left = not worker.cores
+            _apply_load(worker, loads.get(address, Load(cores=0, tasks=0)), attempts[address], now)
             self._collect_canary(worker, now)
             self._start_canary_if_due(worker, now)
             if now - worker.seen_at >= FORGET_AFTER_S and not worker.canary:
@@ -134,15 +128,28 @@ class Fleet:
         return {address for address, worker in self.workers.items() if worker.is_usable}
 
     def list_free(self) -> set[str]:
-        return {address for address in self.list_usable() if self.workers[address].free_cores}
+        unreserved = self.list_usable() - self.reserved
+        return {address for address in unreserved if self.workers[address].free_cores}
+
+    def list_idle(self) -> set[str]:
+        """Lists the free workers on which no task runs and no canary is due."""
+        free = ((address, self.workers[address]) for address in self.list_free())
+        return {
+            address
+            for address, worker in free
+            if not worker.attempts and not worker.health.is_suspect
+        }
 
     def count_cores(self) -> int:
         """Counts the cores of the usable workers, and those that tasks occupy on leaving ones."""
         workers = (self.workers[address] for address in self.spark.loads if address in self.workers)
         return sum(worker.cores if worker.is_usable else worker.attempts for worker in workers)
 
-    def take_core(self, avoided: Sequence[str]) -> WorkerHealth:
-        """Chooses among `list_free`. The more often a worker is in `avoided`, the worse it is."""
+    def take_core(self, avoided: Sequence[str], is_isolated: bool, now: float) -> WorkerHealth:
+        """Chooses among `list_free`. The more often a worker is in `avoided`, the worse it is.
+
+        An isolated task prefers an idle worker, and reserves the one that it gets.
+        """
 
         def rank(address: str) -> tuple[int, bool, float, float, str]:
             worker = self.workers[address]
@@ -150,8 +157,16 @@ class Fleet:
             is_suspect = worker.health.is_suspect
             return avoided.count(address), is_suspect, usage, worker.last_turn, address
 
-        worker = self.workers[min(self.list_free(), key=rank)]
+        candidates = self.list_free()
+        if is_isolated:
+            untried = candidates.difference(avoided) or candidates
+            candidates = (untried & self.list_idle()) or untried
+        worker = self.workers[min(candidates, key=rank)]
+        if is_isolated:
+            self.reserved.add(worker.health.address)
+
         worker.attempts += 1
+        worker.health.task_started_at = now
         worker.last_turn = next(self.serial_numbers)
         return worker.health
 
@@ -174,9 +189,13 @@ class Fleet:
         is_overdue = now - canary.started_at >= CANARY_DEADLINE_S
         if canary.outcome.done():
             worker.canary = None
-            self._apply_canary(worker.health, canary.outcome.result(), now)
+            outcome = canary.outcome.result()
+            # A task beside it may have killed their executor.
+            is_victim = outcome and outcome["state"] == "lost" and not is_overdue
+            was_alone = worker.health.busy_at < canary.started_at
+            self._apply_canary(worker.health, None if is_victim and not was_alone else outcome, now)
         elif is_overdue or self.is_lost(worker.health.address, now):
-            # It then ends as interrupted.
+            # It then ends as lost.
             self.spark.cancel(canary.group)
 
     def _apply_canary(self, health: WorkerHealth, outcome: Outcome | None, now: float) -> None:
@@ -195,3 +214,19 @@ class Fleet:
         """Returns the symptom of each faulty worker, by its address."""
         healths = (worker.health for worker in self.workers.values())
         return {health.address: health.symptom for health in healths if health.symptom}
+
+
+def _apply_load(worker: Worker, load: Load, attempts: int, now: float) -> None:
+    health = worker.health
+    if attempts:
+        health.busy_at = now
+    # The executors of a leaving worker have no cores, and are meant to end.
+    if worker.cores and worker.executors - set(load.executors):
+        log("executor lost", worker=health.address)
+        health.note_executor_loss(now)
+
+    worker.cores = load.cores
+    worker.spark_tasks = load.tasks
+    worker.executors = frozenset(load.executors)
+    worker.attempts = attempts
+    health.has_left = not load.cores

@@ -7,7 +7,8 @@
 A canary is a small transcode without input (pipeline/transcode/src/canary.rs). A quarantined worker
 runs nothing else, so no video or function can make the second one fail.
 
-A fault that spares the canary shows in strikes: tasks that fail here and then succeed elsewhere.
+A fault that spares the canary shows in strikes: tasks that fail here and then succeed elsewhere. It
+also shows in executors that keep dying, even when they have no task.
 """
 
 import math
@@ -32,6 +33,12 @@ CHECK_SLOWNESS_EVERY_S = 60.0
 
 MAX_STRIKES = 3
 SUCCESSES_TO_FORGIVE = 5
+
+# Fewer executors may die within this window by chance, as when a master fails over.
+MAX_EXECUTOR_LOSSES = 3
+LOSS_WINDOW_S = 300.0
+# The driver learns of a lost executor and of its tasks at different times, at most this far apart.
+LOSS_DELAY_S = 3.0
 
 
 def name_symptom(failure: TaskState) -> Symptom:
@@ -71,6 +78,13 @@ class WorkerHealth:
     successes_since_strike: int = 0
     function_ran_at: float = -math.inf
 
+    # These say when a task last started here, and when one was last running.
+    task_started_at: float = -math.inf
+    busy_at: float = -math.inf
+    executor_losses: tuple[float, ...] = ()
+    # This is when tasks of several jobs were last lost together.
+    shared_loss_at: float = -math.inf
+
     @property
     def is_suspect(self) -> bool:
         return self.passed_canaries < self.required_passes
@@ -94,6 +108,17 @@ class WorkerHealth:
     def note_failed_canary(self, symptom: Symptom, now: float) -> None:
         self.failed_canaries += 1
         self.quarantine(symptom if self.is_quarantined else None, now)
+
+    def note_executor_loss(self, now: float) -> None:
+        previous_at = max(self.executor_losses, default=-math.inf)
+        if now - previous_at < LOSS_DELAY_S:
+            return
+        recent = (lost_at for lost_at in self.executor_losses if now - lost_at < LOSS_WINDOW_S)
+        self.executor_losses = (*recent, now)
+
+        had_no_task = self.task_started_at < previous_at and now - self.busy_at > LOSS_DELAY_S
+        if had_no_task and len(self.executor_losses) >= MAX_EXECUTOR_LOSSES:
+            self.quarantine("fails", now)
 
     def note_success(self) -> None:
         self.successes_since_strike += 1

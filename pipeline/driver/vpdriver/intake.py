@@ -4,17 +4,24 @@ Spark commits a batch's offsets only after its blocks are on S3. If a batch is r
 the same objects again. The query itself has no state.
 """
 
+import contextlib
+import json
+import time
+from datetime import datetime
+from typing import Any
+
 from pyspark.errors import StreamingQueryException
 from pyspark.sql import DataFrame, SparkSession
 from pyspark.sql.streaming.query import StreamingQuery
 
 from . import events, topic
-from .blocks import TOPIC, parse_stored, store_records
+from .blocks import TOPIC, Block, parse_stored, store_records
 from .checkpoint import Checkpoint
 from .executors import collect_on, read_newest_job
 from .log import log
 from .processor import Processor
-from .query_supervisor import Activity, QueryFailed, RunningTask
+from .query_supervisor import KAFKA_EXCEPTION, Activity, QueryFailed, RunningTask
+from .replicas import Replicas, read_partition
 from .settings import Settings
 
 
@@ -33,7 +40,7 @@ class Intake:
 
     def start(self) -> None:
         """Raises Interrupted while Kafka is unavailable, or else QueryFailed."""
-        brokers = topic.prepare(self.spark, self.settings)
+        brokers = topic.prepare(self.spark._jvm, self.settings)
         try:
             self.query = _start_query(
                 self.spark, self.settings, brokers, self.checkpoint, self.processor
@@ -53,12 +60,21 @@ class Intake:
             raise QueryFailed("Spark has stopped the query", trace="", workers=set())
 
         progress = self.query._jsq.lastProgress()
+        if progress:
+            self._note_if_drained(json.loads(progress.json()))
         tasks = self._list_tasks("RUNNING")
         return Activity(
             reported_at=progress.timestamp() if progress else None,
             tasks=frozenset(tasks or []),
             waits_for_core=tasks == [],
         )
+
+    def _note_if_drained(self, progress: Any) -> None:
+        """Tells the processor if a finished trigger has left nothing in Kafka."""
+        for source in progress["sources"]:
+            if source["latestOffset"] and source["latestOffset"] == source["endOffset"]:
+                age_s = time.time() - datetime.fromisoformat(progress["timestamp"]).timestamp()
+                self.processor.supervisor.kafka_drained_at = time.monotonic() - age_s
 
     def stop(self) -> None:
         """Also cancels the tasks. Raises an error after `spark.sql.streaming.stopTimeout`."""
@@ -96,13 +112,30 @@ def _start_query(
     """
     store = settings.store
 
+    def store_on_driver(number: int) -> list[Block | None]:
+        blocks = []
+        with contextlib.closing(Replicas(spark._jvm, brokers)) as replicas:
+            for partition, offsets in checkpoint.read_ranges(number).items():
+                blocks += store_records(store, read_partition(replicas, partition, offsets))
+        return blocks
+
     def store_batch(batch: DataFrame, number: int) -> None:
         processor.announce_batch()
         spark.sparkContext.setLocalProperty("spark.scheduler.pool", "intake")
         rows = batch.select("key", "value", "headers").rdd
         stored = rows.mapPartitions(lambda partition: store_records(store, partition))
-        records = collect_on(stored, processor.dispatcher.fleet.intake_addresses)
-        blocks = [block for block in map(parse_stored, records) if block]
+        try:
+            results = collect_on(stored, processor.dispatcher.fleet.intake_addresses)
+            records = [parse_stored(result) for result in results]
+        except Exception as error:  # py4j and PySpark wrap all errors of the JVM.
+            if not KAFKA_EXCEPTION.search(str(error)):
+                raise
+            log("reading a batch on the driver", batch=number, cause=str(error)[:500])
+            records = store_on_driver(number)
+            if not records and not checkpoint.read_ranges(number):
+                raise
+
+        blocks = [block for block in records if block]
         processor.deliver_blocks(blocks)
 
         if malformed := len(records) - len(blocks):

@@ -23,6 +23,8 @@ from .stalls import Stall
 # In these states the worker's reason is technical, so it is wrapped in a sentence for the user.
 FAILURE_MESSAGES: dict[TaskState, str] = {
     "exhausted": "The workers have too little memory or disk space for this video: {}.",
+    "lost": "This video keeps crashing its worker, probably for lack of memory: {}.",
+    "interrupted": "S3 has refused or interrupted a task of this video for a day: {}.",
     "broken": "A bug in vp stopped this video, please report it: {}.",
 }
 # An outage interrupts a task again and again, so only its newest failures are kept.
@@ -80,7 +82,9 @@ class Attempt:
 class Job:
     """A job that has a plan and is not over. All times are monotonic seconds."""
 
-    # If no block arrives from Kafka for this long, the tasks start without the missing ones.
+    # A block is lost if Kafka has nothing more to deliver this long after it was first missed.
+    block_grace_s: float
+    # While Kafka is unavailable, tasks start without a block that has been missing for this long.
     block_timeout_s: float
     # A retry waits this long for a core on a worker on which the task has not failed.
     retry_patience_s: float
@@ -103,7 +107,8 @@ class Job:
         self.attempt_counts: Counter[str] = Counter()
 
         self.arrived_blocks: set[int] = set()
-        self.no_block_since = now
+        # This says when each of `missing_blocks` was first missed.
+        self.missed_at: dict[int, float] = {}
         self.no_progress_since = now
         self.consecutive_failures = 0
         # This is set once a task had to leave a quarantined worker.
@@ -207,13 +212,20 @@ class Job:
 
     # Input
 
-    def add_blocks(self, numbers: set[int], now: float) -> None:
-        if not numbers.issubset(self.arrived_blocks):
-            self.arrived_blocks |= numbers
-            self.no_block_since = now
+    def add_blocks(self, numbers: set[int]) -> None:
+        # The others are only late if the first one arrives, whereas later ones overtake a lost one.
+        if min(self.missed_at, default=None) in numbers:
+            self.missed_at.clear()
+        self.arrived_blocks |= numbers
 
-    def give_up_blocks(self) -> None:
-        """Lets the pending tasks start without the blocks that are missing."""
+    def find_lost_blocks(self, drained_at: float, now: float) -> set[int]:
+        """`arrived_blocks` must have every block that Kafka has delivered up to `drained_at`."""
+        self.missed_at = {number: self.missed_at.get(number, now) for number in self.missing_blocks}
+        limit = max(drained_at - self.block_grace_s, now - self.block_timeout_s)
+        return {number for number, missed_at in self.missed_at.items() if missed_at <= limit}
+
+    def give_up_blocks(self, numbers: set[int]) -> None:
+        """Lets the pending tasks start without these blocks."""
         raise NotImplementedError
 
     @property

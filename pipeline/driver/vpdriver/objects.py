@@ -3,6 +3,7 @@
 import functools
 import json
 import threading
+import time
 from collections.abc import Container, Iterator
 from dataclasses import dataclass
 from typing import Any
@@ -19,6 +20,14 @@ CONNECTIONS = 8
 MAX_POOLED_CONNECTIONS = 64
 # Without this lock each thread of the intake would create a client, which is slow.
 _connecting = threading.Lock()
+# This is when the first request since S3's latest answer began, on the monotonic clock.
+_unanswered_since: float | None = None
+
+
+def measure_outage_s() -> float:
+    """Returns for how long all of this process's requests have been failing or hanging."""
+    since = _unanswered_since
+    return 0 if since is None else time.monotonic() - since
 
 
 @functools.cache
@@ -50,6 +59,13 @@ class Store:
 
     def _call(self, operation: str, expected: Container[int] = (), **arguments: object) -> Any:
         """Calls S3. Returns None for the HTTP statuses in `expected`."""
+        global _unanswered_since
+        _unanswered_since = _unanswered_since or time.monotonic()
+        response = self._send(operation, expected, arguments)
+        _unanswered_since = None
+        return response
+
+    def _send(self, operation: str, expected: Container[int], arguments: dict[str, object]) -> Any:
         try:
             with _connecting:
                 client = _connect(self.endpoint, self.region)

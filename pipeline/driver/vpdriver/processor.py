@@ -125,7 +125,10 @@ class Processor:
         for _ in range(len(self.delivered_blocks)):
             block = self.delivered_blocks.popleft()
             if job := self.registry.active_jobs.get(block.job_id):
-                job.add_blocks({block.number}, now)
+                job.add_blocks({block.number})
+                # A publisher's blocks arrive whether or not anything is transcoded.
+                if isinstance(job, UploadJob) and self.registry.waits_for == "kafka":
+                    self.registry.note_advance()
                 self.registry.entries[job.id].segments_polled_at = -math.inf
             elif block.job_id in self.discovery.inspecting:
                 # The inspection may have looked too early, so the block is kept until it ends.
@@ -285,6 +288,40 @@ class Processor:
             "stalled": sum(entry.alarm is not None for entry in entries),
             **self.registry.totals,
         }
+
+    def describe_progress(self, now: float) -> str:
+        """Returns the fact that coordinator/cluster/src/progress.rs reads, or "" if unknown."""
+        registry = self.registry
+        if not self.knows_all_jobs and not registry.entries:
+            return ""
+
+        registry.waits_for = self._name_wait()
+        registry.stalled_since = (
+            min(registry.stalled_since, now) if registry.waits_for else math.inf
+        )
+        stalled_s = max(0, now - registry.stalled_since)
+        return f"{registry.advances},{stalled_s:.0f},{registry.waits_for}"
+
+    def _name_wait(self) -> str:
+        """Names what the work waits for. A broadcast that waits for its publisher has none."""
+        active_jobs = self.registry.active_jobs
+        if jobs := [job for job in active_jobs.values() if job.pending]:
+            if not self.supervisor.has_workers:
+                return "worker"
+            if any(job.consecutive_failures for job in jobs):
+                return "retry"
+            if any(job.running for job in jobs):
+                return "task"
+            return "kafka" if any(job.waits_for_blocks for job in jobs) else "driver"
+
+        entries = self.registry.entries
+        inactive = [entry for job_id, entry in entries.items() if job_id not in active_jobs]
+        is_reading = bool(inactive) and not self.knows_all_jobs
+        if is_reading or any(entry.alarm is stalls.BUG for entry in inactive):
+            return "driver"
+        if any(not entry.is_over for entry in inactive):
+            return "ingest"
+        return "publish" if inactive else ""
 
     def describe_alarm(self) -> str:
         """Returns one line about the jobs that are stalled for too long, or an empty string."""

@@ -29,11 +29,17 @@ class Demand:
     stuck_job: str = ""
 
 
+def write_refusal(directory: str, reason: str) -> None:
+    """Makes the probe fail. `vpctl status` quotes the reason."""
+    _replace(directory, reason)
+
+
 def write(
     directory: str,
     generation: int,
     counts: Mapping[str, int],
     alarm: str,
+    progress: str,
     demand: Demand | None,
     busy: Mapping[str, int],
     oldest_jobs: Mapping[str, str],
@@ -52,14 +58,19 @@ def write(
         "counts": ",".join(f"{name}={count}" for name, count in counts.items()),
         "events": events,
         "alarm": alarm,
+        "progress": progress,
         "work_s": str(demand.work_s) if demand else "",
         "tasks": str(demand.tasks) if demand else "",
         "stuck": demand.stuck_job if demand else "",
         "busy": _format_busy_workers(busy, oldest_jobs),
         "faulty": _format_workers(faulty),
     }
+    _replace(directory, json.dumps(state))
+
+
+def _replace(directory: str, content: str) -> None:
     temporary = Path(directory, "progress.json.new")
-    temporary.write_text(json.dumps(state))
+    temporary.write_text(content)
     temporary.replace(Path(directory, "progress.json"))
 
 

@@ -2,7 +2,6 @@
 
 import re
 import time
-from collections import Counter
 from dataclasses import dataclass
 from typing import NoReturn, Protocol
 
@@ -25,11 +24,8 @@ RESTART_DELAY_S = 0.5
 MAX_QUERY_RESTARTS = 5
 QUERY_WINDOW_S = 300.0
 
-# A worker is cut off from Kafka if this many micro-batches in a row fail to read there. An outage
-# would fail all but the first sooner, when the driver asks each partition's leader for its offsets.
-MAX_KAFKA_FAILURES = 3
-
-KAFKA_EXCEPTION = re.compile(r"\borg\.apache\.kafka\.[\w.]+Exception\b")
+# Spark has no type for a poll that returns nothing.
+KAFKA_EXCEPTION = re.compile(r"\borg\.apache\.kafka\.[\w.]+Exception\b|Cannot fetch record")
 
 
 @dataclass(frozen=True)
@@ -44,7 +40,7 @@ class RunningTask:
 class Activity:
     """What the query does at one moment. Any change in it is progress."""
 
-    # This changes with each finished micro-batch, and every 10 s while Kafka has no new records.
+    # This changes with each finished micro-batch, and every 3 s while Kafka has no new records.
     reported_at: str | None = None
     tasks: frozenset[RunningTask] = frozenset()
     waits_for_core: bool = False
@@ -72,8 +68,6 @@ class QuerySupervisor:
         self.query = query
         self.checkpoint = checkpoint
         self.fleet = fleet
-        # These count by worker address, since a micro-batch last finished.
-        self.kafka_failures: Counter[str] = Counter()
         self.deadline_s = MIN_DEADLINE_S
         self.failure_times: list[float] = []
 
@@ -105,7 +99,6 @@ class QuerySupervisor:
 
             if activity.reported_at != previous.reported_at:
                 self.deadline_s = MIN_DEADLINE_S
-                self.kafka_failures.clear()
             previous = activity
         return previous
 
@@ -121,8 +114,7 @@ class QuerySupervisor:
     def _handle_failure(self, failure: QueryFailed, now: float) -> None:
         log("query ended", cause=failure.cause)
         if KAFKA_EXCEPTION.search(failure.trace):
-            for address in failure.workers:
-                self._count_kafka_failure(address)
+            # Each node checks by itself whether it reaches Kafka.
             return
         if failure.workers:
             self._report(failure.workers, "its tasks have failed")
@@ -133,12 +125,6 @@ class QuerySupervisor:
         self.failure_times = [*recent_times, now]
         if len(self.failure_times) > MAX_QUERY_RESTARTS:
             raise RuntimeError(f"the query failed too often: {failure.cause}")
-
-    def _count_kafka_failure(self, address: str) -> None:
-        self.kafka_failures[address] += 1
-        if self.kafka_failures[address] >= MAX_KAFKA_FAILURES:
-            events.record("worker cut off", address, "unlike the driver, it cannot read Kafka")
-            self.fleet.declare_faulty(address)
 
     def _report(self, workers: set[str], cause: str) -> None:
         addresses = sorted(workers)

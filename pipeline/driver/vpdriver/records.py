@@ -524,7 +524,16 @@ State = Literal[
 
 # How an attempt has ended. The driver decides by this whether to try again.
 TaskState = Literal[
-    "done", "failed", "fatal", "cancelled", "crashed", "hung", "exhausted", "interrupted", "broken"
+    "done",
+    "failed",
+    "fatal",
+    "cancelled",
+    "crashed",
+    "hung",
+    "exhausted",
+    "interrupted",
+    "lost",
+    "broken"
 ]
 
 TrackUse = Literal[

@@ -76,6 +76,16 @@ class Registry:
         self.totals = dict.fromkeys(
             ("done", "failed", "cancelled", "attempts_done", "attempts_failed"), 0
         )
+        self.advances = 0
+        # This is when work last advanced, or when none was waiting.
+        self.stalled_since = math.inf
+        # New input is progress only for work that waits for it (`Processor._name_wait`).
+        self.waits_for = ""
+
+    def note_advance(self) -> None:
+        """Notes that some work has advanced in a way that no later attempt repeats."""
+        self.advances += 1
+        self.stalled_since = self.loop.now
 
     def is_active(self, job: Job) -> bool:
         return self.active_jobs.get(job.id) is job
@@ -88,6 +98,7 @@ class Registry:
         """Writes the final result of a job, unless it has one."""
         if await self.write_result(ending.to_result(job_id, self.generation)):
             self.totals[ending.state] += 1
+            self.note_advance()
             log("job ended", job=job_id, state=ending.state, reason=ending.reason)
 
     async def write_result(self, result: JobResult) -> bool:

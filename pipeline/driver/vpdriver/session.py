@@ -58,7 +58,7 @@ def _build_spark_options(settings: Settings) -> dict[str, str]:
         "spark.locality.wait": "0",
         "spark.locality.wait.node": "365d",
         # Spark runs a task at most this often if its executor is lost or its code raises.
-        "spark.task.maxFailures": "8",
+        "spark.task.maxFailures": "3",
         "spark.python.worker.reuse": "true",
         # A cancelled task never ends by itself, and an upload may be waiting for its core.
         "spark.python.task.killTimeout": "100ms",
@@ -80,6 +80,8 @@ def _build_spark_options(settings: Settings) -> dict[str, str]:
         "spark.sql.streaming.minBatchesToRetain": "20",
         # Each poll of an idle query asks every broker, and costs about 10 ms of CPU time in all.
         "spark.sql.streaming.pollingDelay": "500ms",
+        # The reports of an idle query tell the driver that a missing block will not come.
+        "spark.sql.streaming.noDataProgressEventInterval": "3s",
         # If a hung query does not even stop, the driver exits.
         "spark.sql.streaming.stopTimeout": "60s",
         # Only the stack trace of a failed query shows whether Kafka is the cause.

@@ -7,6 +7,7 @@ import heapq
 import math
 
 from . import events, keys, stalls, tracing, validation
+from .blocks import name_partition
 from .broadcast import BroadcastJob
 from .dispatcher import Dispatcher
 from .ending import CANCELLED, Ending
@@ -57,15 +58,20 @@ class Supervisor:
         self.has_workers = False
         self.has_workers_changed_at = -math.inf
         self.next_turn_at = -math.inf
+        # Every record that Kafka had at this time is on S3. The intake's thread sets it.
+        self.kafka_drained_at = -math.inf
 
     def observe_workers(self, now: float) -> None:
         has_workers = self.dispatcher.fleet.count_cores() > 0
         if has_workers != self.has_workers:
             self.has_workers = has_workers
             self.has_workers_changed_at = now
-            # All stalls begin anew, and an alarm must not last until its job's turn.
-            for job_id in self.registry.active_jobs:
-                self.registry.entries[job_id].alarm = None
+            for job in self.registry.active_jobs.values():
+                # The workers read from Kafka, so no block can arrive without them.
+                job.missed_at.clear()
+                # Its stall begins anew, and its alarm must not last until its turn.
+                if not job.consecutive_failures:
+                    self.registry.entries[job.id].alarm = None
 
     async def activate(self, job: Job) -> None:
         """Claims a job that was just loaded, so that its tasks can start."""
@@ -152,6 +158,9 @@ class Supervisor:
         return self.has_workers and has_tried and self._measure_stall_s(job, now) >= self.timeout_s
 
     def _measure_stall_s(self, job: Job, now: float) -> float:
+        """An executor that keeps restarting must not hide a job that keeps failing."""
+        if job.consecutive_failures:
+            return now - job.no_progress_since
         return now - max(job.no_progress_since, self.has_workers_changed_at)
 
     # Reads
@@ -205,18 +214,17 @@ class Supervisor:
             await self._poll_unchunked_progress(job)
 
     async def _poll_blocks(self, job: Job) -> None:
-        if job.waits_for_blocks:
-            stored_blocks = await self._find_stored_blocks(job)
-            job.add_blocks(stored_blocks, self.loop.now)
+        if not job.waits_for_blocks:
+            return
+        # This comes first, because the blocks that it covers must be among those that are found.
+        drained_at = self.kafka_drained_at
+        job.add_blocks(await self._find_stored_blocks(job))
 
-        now = self.loop.now
-        # The workers read from Kafka, so no block can arrive without them.
-        if not job.waits_for_blocks or not self.has_workers:
-            job.no_block_since = now
-        elif now - max(job.no_block_since, self.has_workers_changed_at) >= job.block_timeout_s:
-            job.give_up_blocks()
-            job.no_block_since = now
-            log("blocks are missing, starting without them", job=job.id)
+        if self.has_workers and (lost := job.find_lost_blocks(drained_at, self.loop.now)):
+            job.give_up_blocks(lost)
+            outcome = "has a gap" if isinstance(job, BroadcastJob) else "reads its upload instead"
+            cause = f"job {job.id} {outcome}"
+            events.record("Kafka has not delivered blocks", name_partition(job.id), cause)
 
     async def _find_stored_blocks(self, job: Job) -> set[int]:
         if job.stage is Stage.LIVE:

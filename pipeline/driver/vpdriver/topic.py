@@ -4,8 +4,6 @@ import re
 import socket
 from typing import Any
 
-from pyspark.sql import SparkSession
-
 from . import keys, validation
 from .blocks import PARTITIONS, TOPIC
 from .errors import Interrupted
@@ -31,7 +29,7 @@ CLIENT_OPTIONS = {
 }
 
 
-def prepare(spark: SparkSession, settings: Settings) -> str:
+def prepare(jvm: Any, settings: Settings) -> str:
     """Creates the topic if it does not exist, and returns the brokers. Raises Interrupted."""
     addresses = settings.brokers.split(",") if settings.brokers else _read_brokers(settings)
     names = _read_names(settings.hosts_file)
@@ -44,7 +42,7 @@ def prepare(spark: SparkSession, settings: Settings) -> str:
     # connect.
     brokers = ",".join(names or addresses)
     try:
-        _create_topic(spark._jvm, brokers, settings.replication)
+        _create_topic(jvm, brokers, settings.replication)
     except Exception as error:
         # py4j wraps all errors, such as too few brokers, no controller, and timeouts. If somebody
         # else has just created the topic, the next attempt finds it.
@@ -74,12 +72,16 @@ def _is_reachable(address: str) -> bool:
     return True
 
 
-def _create_topic(jvm: Any, brokers: str, replication: int) -> None:
+def build_properties(jvm: Any, brokers: str, options: dict[str, str]) -> Any:
+    """Returns the configuration of a Java client, with these further options."""
     properties = jvm.java.util.Properties()
-    properties.setProperty("bootstrap.servers", brokers)
-    for name, value in CLIENT_OPTIONS.items():
+    for name, value in (CLIENT_OPTIONS | {"bootstrap.servers": brokers} | options).items():
         properties.setProperty(name, value)
+    return properties
 
+
+def _create_topic(jvm: Any, brokers: str, replication: int) -> None:
+    properties = build_properties(jvm, brokers, options={})
     admin = jvm.org.apache.kafka.clients.admin.AdminClient.create(properties)
     try:
         if TOPIC in set(admin.listTopics().names().get()):

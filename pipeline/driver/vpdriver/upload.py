@@ -16,8 +16,9 @@ SHORT_VIDEO_S = 60
 
 
 class UploadJob(Job):
-    # By then Kafka has lost the blocks or is unavailable. It cannot be much shorter, because the
-    # first batch of a new driver has taken over a minute on a busy machine.
+    # The Lambda sends the blocks only after the plan is written.
+    block_grace_s = 10.0
+    # The first batch of a new driver has taken over a minute on a busy machine.
     block_timeout_s = 120.0
     retry_patience_s = 30.0
 
@@ -69,7 +70,7 @@ class UploadJob(Job):
         if self.stage in (Stage.LOUDNESS, Stage.CHUNKS):
             # The entire video needs no less memory or disk space than one chunk, and a function
             # would fail at the same frame.
-            return failure not in ("exhausted", "fatal")
+            return failure not in ("exhausted", "fatal", "interrupted", "lost")
         if self.stage is Stage.ASSEMBLE and self.chunks and not self.early_result:
             # Assembly fails if the chunks do not fit together, and is broken if an artifact of
             # theirs is damaged or missing.
@@ -83,7 +84,7 @@ class UploadJob(Job):
         self.planned_stages.clear()
         self._begin_stage(Stage.UNCHUNKED, [self.tasks["unchunked"]])
 
-    def give_up_blocks(self) -> None:
+    def give_up_blocks(self, numbers: set[int]) -> None:
         """No later stage waits for blocks either, because tasks can read the upload instead."""
         self.bypasses_kafka = True
 

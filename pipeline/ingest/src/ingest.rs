@@ -118,12 +118,15 @@ impl Ingester {
         let mut settings = planning::Settings { probes, ..self.settings.planning };
 
         let mut result = Box::pin(self.plan_and_send(&submitted, settings, deadline)).await;
-        if is_batch
-            && let Err(error) = &result
-            && matches!(error.downcast_ref(), Some(Failure::Crashed(_) | Failure::Exhausted(_)))
-        {
-            tracing::info!(key, error = format!("{error:#}"), "leaving probing to a worker");
-            settings.probes = false;
+        // A second try tells a file that crashes ffprobe from a Lambda that was killed. Failing the
+        // attempt instead would make SQS hold up the owner's other uploads.
+        for probes in [probes, false] {
+            let Err(error) = &result else { break };
+            if !matches!(error.downcast_ref(), Some(Failure::Crashed(_) | Failure::Exhausted(_))) {
+                break;
+            }
+            tracing::info!(key, probes, error = format!("{error:#}"), "planning again");
+            settings.probes = probes;
             result = Box::pin(self.plan_and_send(&submitted, settings, deadline)).await;
         }
 

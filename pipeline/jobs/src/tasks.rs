@@ -109,6 +109,8 @@ pub enum TaskState {
     Exhausted,
     /// S3 has failed.
     Interrupted,
+    /// Its executor has died, because of the video or the machine. Only the driver reports this.
+    Lost,
     /// vp has a bug.
     Broken,
 }
@@ -122,7 +124,7 @@ pub struct RetryLimit {
     pub local: usize,
 }
 
-/// The driver retries an interrupted task for ever, while a directory has no outages to wait for.
+/// The driver has rules of its own for interrupted and lost tasks, which a directory never causes.
 pub const RETRY_LIMITS: [RetryLimit; 6] = [
     RetryLimit { state: TaskState::Fatal, cluster: 1, local: 1 },
     RetryLimit { state: TaskState::Failed, cluster: 3, local: 1 },

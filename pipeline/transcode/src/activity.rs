@@ -21,7 +21,7 @@ const TICKS_PER_SAMPLE: u64 = SAMPLE_INTERVAL.as_millis() as u64 / TICK_MS;
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Activity {
     pub cpu: Duration,
-    /// The time in which they neither competed for a CPU nor loaded their code from disk.
+    /// The time in which they neither waited for a busy CPU nor loaded their code from disk.
     pub unhindered: Duration,
 }
 
@@ -37,13 +37,15 @@ impl Activity {
     }
 }
 
-/// The fields of `/proc/PID/stat` that matter here.
+/// The fields of `/proc/PID/stat` and `schedstat` that matter here.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Stat {
     is_runnable: bool,
     parent: u32,
     major_faults: u64,
     cpu_ticks: u64,
+    /// For how long its threads have waited for a CPU, if the kernel says so.
+    waited: Option<Duration>,
 }
 
 impl Stat {
@@ -59,6 +61,7 @@ impl Stat {
             parent: field(4)?.try_into().ok()?,
             major_faults: field(12)?,
             cpu_ticks: field(14)? + field(15)?,
+            waited: None,
         })
     }
 
@@ -70,11 +73,27 @@ impl Stat {
             return None;
         }
 
-        let threads = fs::read_dir(format!("/proc/{pid}/task")).ok()?.flatten();
-        let is_runnable = threads
-            .filter_map(|thread| Self::parse(&fs::read_to_string(thread.path().join("stat")).ok()?))
-            .any(|thread| thread.is_runnable);
-        Some(Self { is_runnable, ..process })
+        let mut is_runnable = false;
+        let mut waited = None;
+        for thread in fs::read_dir(format!("/proc/{pid}/task")).ok()?.flatten() {
+            let read = |name| fs::read_to_string(thread.path().join(name)).unwrap_or_default();
+            is_runnable |= Self::parse(&read("stat")).is_some_and(|thread| thread.is_runnable);
+            if let Some(Ok(waited_ns)) = read("schedstat").split(' ').nth(1).map(str::parse) {
+                *waited.get_or_insert_default() += Duration::from_nanos(waited_ns);
+            }
+        }
+        Some(Self { is_runnable, waited, ..process })
+    }
+
+    /// Returns for how long the process has waited for a CPU since the previous sample.
+    fn measure_wait(self, before: Self) -> Duration {
+        // The kernel adds a wait only when it ends.
+        let is_still_waiting = self.is_runnable && self.cpu_ticks == before.cpu_ticks;
+        match self.waited.filter(|_| !is_still_waiting) {
+            Some(waited) => waited.saturating_sub(before.waited.unwrap_or_default()),
+            None if self.is_runnable => SAMPLE_INTERVAL,
+            None => Duration::ZERO,
+        }
     }
 }
 
@@ -91,13 +110,20 @@ pub fn measure_living_children() -> Duration {
     Duration::from_millis(cpu_ticks * TICK_MS)
 }
 
-/// Whether more threads want to run than there are CPUs.
-fn is_host_busy() -> Option<bool> {
-    let load = fs::read_to_string("/proc/loadavg").ok()?;
-    let (runnable, _total) = load.split(' ').nth(3)?.split_once('/')?;
-    // This thread is among them, unless the kernel is gVisor, which always reports 0.
-    let others = runnable.parse::<usize>().ok()?.checked_sub(1)?;
-    Some(others >= available_parallelism().ok()?.get())
+/// Returns for how long the CPUs have been idle since the boot, in sum.
+fn read_idle_time() -> Option<Duration> {
+    let stat = fs::read_to_string("/proc/stat").ok()?;
+    // The first line begins with "cpu", and the times in user mode, niced and in the kernel.
+    let idle_ticks: u64 = stat.split_whitespace().nth(4)?.parse().ok()?;
+    Some(Duration::from_millis(idle_ticks * TICK_MS))
+}
+
+/// Counts the CPUs of the host that this container may not use, however idle they are.
+fn count_foreign_cpus() -> u32 {
+    let stat = fs::read_to_string("/proc/stat").unwrap_or_default();
+    let all = stat.lines().skip(1).take_while(|line| line.starts_with("cpu")).count();
+    let own = available_parallelism().map_or(1, usize::from);
+    u32::try_from(all.saturating_sub(own)).unwrap_or(0)
 }
 
 /// Follows a group of child processes that work together.
@@ -110,14 +136,18 @@ pub struct Meter {
 impl Meter {
     /// Waits for [`SAMPLE_INTERVAL`], and returns what the children have done meanwhile.
     pub async fn sample(&mut self, pids: Vec<u32>) -> Activity {
+        let idle_before = read_idle_time().unwrap_or(Duration::MAX);
         tokio::time::sleep(SAMPLE_INTERVAL).await;
+        let all_idle = read_idle_time().unwrap_or_default().saturating_sub(idle_before);
+        let host_idle = all_idle.saturating_sub(SAMPLE_INTERVAL * count_foreign_cpus());
+
         let current = pids.into_iter().filter_map(|pid| Some((pid, Stat::read_child(pid)?)));
-        self.record(current.collect(), is_host_busy().unwrap_or(true))
+        self.record(current.collect(), host_idle)
     }
 
-    fn record(&mut self, current: BTreeMap<u32, Stat>, is_host_busy: bool) -> Activity {
+    fn record(&mut self, current: BTreeMap<u32, Stat>, host_idle: Duration) -> Activity {
         let mut cpu_ticks = 0;
-        let mut is_hindered = current.is_empty();
+        let mut hindered = if current.is_empty() { SAMPLE_INTERVAL } else { Duration::ZERO };
         for (pid, stat) in &current {
             // A function's process also has the CPU time of its earlier tasks.
             let earlier_ticks = stat.cpu_ticks.saturating_sub(TICKS_PER_SAMPLE);
@@ -125,12 +155,15 @@ impl Meter {
             let before = self.previous.get(pid).copied().unwrap_or(unseen);
             cpu_ticks += stat.cpu_ticks.saturating_sub(before.cpu_ticks);
             // A new instance fetches each block of its image when it is first read, which is slow.
-            let is_loading = stat.major_faults > before.major_faults;
-            is_hindered |= is_loading || (stat.is_runnable && is_host_busy);
+            if stat.major_faults > before.major_faults {
+                hindered += SAMPLE_INTERVAL;
+            }
+            // Other work does not explain a wait beside an idle CPU.
+            hindered += stat.measure_wait(before).saturating_sub(host_idle);
         }
         self.previous = current;
 
-        let unhindered = if is_hindered { Duration::ZERO } else { SAMPLE_INTERVAL };
+        let unhindered = SAMPLE_INTERVAL.saturating_sub(hindered);
         self.idle = if cpu_ticks > 0 { Duration::ZERO } else { self.idle + unhindered };
         Activity { cpu: Duration::from_millis(cpu_ticks * TICK_MS), unhindered }
     }
@@ -167,8 +200,9 @@ mod tests {
     /// Whether a process hangs after 100 s, in which `stat_at` describes it for each sample.
     fn hangs(is_host_busy: bool, stat_at: impl Fn(u64) -> Stat) -> bool {
         let mut meter = Meter::default();
+        let host_idle = if is_host_busy { Duration::ZERO } else { SAMPLE_INTERVAL };
         (0..200).any(|sample| {
-            meter.record(BTreeMap::from([(7, stat_at(sample))]), is_host_busy);
+            meter.record(BTreeMap::from([(7, stat_at(sample))]), host_idle);
             meter.check("ffmpeg").is_err()
         })
     }
@@ -187,9 +221,22 @@ mod tests {
     }
 
     #[test]
+    fn only_a_wait_for_a_busy_cpu_excuses_a_process_that_gets_a_tenth_of_one() {
+        for (waited_ms, host_idle_ms, unhindered_ms) in [(450, 0, 50), (450, 900, 500), (0, 0, 500)]
+        {
+            let waited = Some(Duration::from_millis(waited_ms));
+            let stat = Stat { is_runnable: true, cpu_ticks: 5, waited, ..Stat::default() };
+            let host_idle = Duration::from_millis(host_idle_ms);
+            let activity = Meter::default().record(BTreeMap::from([(7, stat)]), host_idle);
+            assert_eq!(activity.unhindered, Duration::from_millis(unhindered_ms));
+        }
+    }
+
+    #[test]
     fn a_name_cannot_forge_the_other_fields() {
         let stat = Stat::parse("7 (a) S 1 ) R 42 7 7 0 -1 4194304 90 0 3 0 20 5 0 0 20 0 1");
-        let expected = Stat { is_runnable: true, parent: 42, major_faults: 3, cpu_ticks: 25 };
+        let expected =
+            Stat { is_runnable: true, parent: 42, major_faults: 3, cpu_ticks: 25, waited: None };
         assert_eq!(stat, Some(expected));
     }
 }

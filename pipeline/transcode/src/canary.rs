@@ -23,8 +23,13 @@ const OPTIONS: [[&str; 2]; 7] = [
 ];
 const OUTPUT: &str = "canary.mp4";
 const FRAMES: u64 = 50;
-/// The canary takes 0.5 s on a Xeon at 2.0 GHz.
-const TIME_LIMIT: Duration = Duration::from_secs(4);
+/// The canary crawls if it runs for less than a fifth of the time in which nothing hinders it. That
+/// share does not depend on the processor's speed.
+const MAX_SLOWDOWN: u32 = 5;
+/// Less time says too little about the share.
+const MIN_OBSERVED: Duration = Duration::from_millis(1500);
+/// This only ends an ffmpeg that spins, because the canary takes 0.5 s on a Xeon at 2.0 GHz.
+const MAX_CPU: Duration = Duration::from_secs(30);
 
 /// Single requests fail on any machine, so the store is tried for this long.
 const STORE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -62,11 +67,10 @@ async fn transcode() -> Result<(), Failure> {
     let tools = Tools::new(Limits::default())?;
     let arguments = OPTIONS.into_iter().flatten().chain([OUTPUT]).map(str::to_owned).collect();
     let position = Cell::<Position>::default();
-    let mut meter = Meter::default();
 
     tokio::select! {
         exit = tools.run_ffmpeg_unchecked(arguments, &position) => exit?.check()?,
-        _ = measure(&tools, &mut meter, TIME_LIMIT) => {
+        () = wait_until_starved(&tools) => {
             return Err(Failure::Hung("ffmpeg hangs or crawls on this worker.".to_owned()));
         }
     }
@@ -76,6 +80,19 @@ async fn transcode() -> Result<(), Failure> {
         return Err(Failure::Broken(format!("ffmpeg has written {frames} of {FRAMES} frames")));
     }
     Ok(())
+}
+
+/// Returns only if the canary does not get its CPU, or does not end.
+async fn wait_until_starved(tools: &Tools) {
+    let mut meter = Meter::default();
+    let mut total = Activity::default();
+    while !is_starved(total) && total.cpu < MAX_CPU {
+        total.add(meter.sample(tools.list_pids()).await);
+    }
+}
+
+fn is_starved(total: Activity) -> bool {
+    total.unhindered >= MIN_OBSERVED && total.cpu * MAX_SLOWDOWN < total.unhindered
 }
 
 /// Returns only if a task's processes crawl, and two canaries beside them do too.

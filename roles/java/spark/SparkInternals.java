@@ -6,6 +6,7 @@ import com.fasterxml.jackson.databind.PropertyNamingStrategies;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.stream.Stream;
 import org.apache.spark.JobExecutionStatus;
 import org.apache.spark.SecurityManager;
 import org.apache.spark.SparkConf;
@@ -38,9 +39,10 @@ public final class SparkInternals {
     private static final ObjectMapper JSON =
             new ObjectMapper().setPropertyNamingStrategy(PropertyNamingStrategies.SNAKE_CASE);
 
-    private record Load(int cores, int tasks) {
+    private record Load(int cores, int tasks, List<String> executors) {
         Load add(Load other) {
-            return new Load(cores + other.cores, tasks + other.tasks);
+            var both = Stream.concat(executors.stream(), other.executors.stream()).toList();
+            return new Load(cores + other.cores, tasks + other.tasks, both);
         }
     }
 
@@ -68,7 +70,7 @@ public final class SparkInternals {
                 ExecutorData executor = executors.get(id);
                 if (executor != null) {
                     int cores = backend.isExecutorActive(id) ? executor.totalCores() : 0;
-                    Load load = new Load(cores, (int) tasks.get(id));
+                    Load load = new Load(cores, (int) tasks.get(id), List.of(id));
                     loads.merge(executor.executorHost(), load, Load::add);
                 }
             }

@@ -110,7 +110,7 @@ async fn check_kafka_users(servers: &Servers) {
     for (user, expected) in [
         ("producer", &["describe", "write"][..]),
         ("worker", &["describe", "read"]),
-        ("driver", &["describe"]),
+        ("driver", &["describe", "read"]),
         ("probe", &[]),
         ("admin", &["describe", "write", "read", "create another", "delete"]),
     ] {

@@ -170,7 +170,8 @@ fn the_probe_of_the_driver_reads_the_signal_and_an_unknown_one() {
         let [work_s, tasks, stuck, busy, faulty] = values;
         let file = format!(
             "{{\"generation\": 4, \"counts\": \"open=1\", \
-             \"events\": \"a|b\", \"alarm\": \"\", \"work_s\": \"{work_s}\", \
+             \"events\": \"a|b\", \"alarm\": \"\", \"progress\": \"3,0,task\", \
+             \"work_s\": \"{work_s}\", \
              \"tasks\": \"{tasks}\", \"stuck\": \"{stuck}\", \"busy\": \"{busy}\", \
              \"faulty\": \"{faulty}\"}}"
         );

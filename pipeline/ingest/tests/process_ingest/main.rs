@@ -363,16 +363,20 @@ async fn check_packets_and_watermarks_are_probed(mut uploads: Uploads, clip: &Pa
     }
 }
 
-/// Nonsense fails the attempt, and a report that is too large leaves probing to a worker.
+/// A worker probes instead. The attempt must not fail, because SQS would hold back other uploads.
 async fn check_useless_responses_of_probe(mut uploads: Uploads, clip: &Path) {
-    let job = uploads.add("forged.mp4", clip).await;
-    uploads.lambda.forged = Some(Response::Returned("nonsense".into()));
-    assert!(uploads.attempt(1, "forged.mp4").await.is_err());
+    for (key, response) in [
+        ("crashing.mp4", Response::Failed("ffprobe has crashed".into())),
+        ("forged.mp4", Response::Returned("nonsense".into())),
+        ("verbose.mp4", Response::Returned(serde_json::to_vec(&Reply::TooLarge).unwrap())),
+    ] {
+        let job = uploads.add(key, clip).await;
+        uploads.lambda.forged = Some(response);
+        uploads.attempt(1, key).await.unwrap();
 
-    uploads.lambda.forged = Some(Response::Returned(serde_json::to_vec(&Reply::TooLarge).unwrap()));
-    uploads.attempt(2, "forged.mp4").await.unwrap();
-    assert_eq!(uploads.read::<Plan>(keys::plan(&job)).await.spec.source, None);
-    assert!(uploads.read_payloads(&job).await.concat() == fs::read(clip).unwrap());
+        assert_eq!(uploads.read::<Plan>(keys::plan(&job)).await.spec.source, None);
+        assert!(uploads.read_payloads(&job).await.concat() == fs::read(clip).unwrap());
+    }
 }
 
 /// The container's index is enough to plan chunks. The last attempt does not read the upload.
