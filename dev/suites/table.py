@@ -19,6 +19,7 @@ NEEDS = {
     "with_landlock_": "dev/setup/host landlock",
     "with_conda_": "test -e build/conda-forge",
 }
+ROOT = "as_root_"
 MACHINES = "with_machines_"
 LANDLOCK = "with_landlock_"
 CONDA = "with_conda_"
@@ -80,6 +81,8 @@ SIX_FAULTS = (
 # With two workers, a healthy one must take over the tasks of the faulty one. The fourth core node
 # gives the drain a target. This seed deals the drain first, and delays nothing else.
 NEMESIS = f"tests/nemesis/run --seed 69 --faults 6 --only {SIX_FAULTS} --workers 2 --nodes 4"
+THREE_CELLS = "driver_lacks_s3,kafka_disk_hangs,only_worker_is_slow"
+MATRIX = "tests/nemesis/run --matrix"
 # The run must fail, and because of the bug.
 NEMESIS_BUG = """{ ! tests/nemesis/run --seed 1 --faults 1 --only ffmpeg_crashes --workers 1 \
     --patch tests/nemesis/no-retry.patch; } | grep '^VIOLATION: .* is failed'"""
@@ -113,6 +116,7 @@ SLOW = [
     Suite("web-slow", node(*WEB_SLOW)),
     Suite("backups", pytest(AWS_BACKUPS, MOTO)),
     Suite("nemesis", NEMESIS, alone=True),
+    Suite("cells", f"{MATRIX} --only {THREE_CELLS}", alone=True, needs=ROOT),
 ]
 SHORT_SCENARIOS = alone(
     Suite("system", scenarios("system", "--skip long_")),
@@ -144,6 +148,7 @@ SPEED_LIMITS = alone(
     Suite("rust-speed", Tests(RUST_LIMITS, "libtest")),
     Suite("driver-speed", pytest(f"{DRIVER_REGION} -k test_bench_")),
     Suite("web-speed", node("speed", suffix="bench")),
+    Suite("matrix", f"{MATRIX} --limits", needs=ROOT),
 )
 
 # ---- Lints

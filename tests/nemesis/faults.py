@@ -26,7 +26,6 @@ from processes import (
     pause,
     send_all,
     signal_each,
-    throttle,
     watch,
 )
 from target import REQUEST_LIMIT_S, Condition, Instance, Slot, Target, wait_until
@@ -36,8 +35,6 @@ Fault = Callable[[Target, Random], AbstractContextManager[Condition]]
 
 # A fault has missed if no matching process has appeared within this time.
 STRIKE_WITHIN_S = 45
-# A crawling ffmpeg runs for this share of the time.
-CRAWL_SHARE = 0.005
 
 
 class Missed(Exception):
@@ -219,8 +216,8 @@ def has_stopped_replacing(target: Target) -> bool:
     return has_stopped
 
 
-def replaced(target: Target, worker: Instance) -> Condition:
-    return lambda: not worker.init.is_alive() or has_stopped_replacing(target)
+def replaced(target: Target, instance: Instance) -> Condition:
+    return lambda: not instance.init.is_alive() or has_stopped_replacing(target)
 
 
 @contextmanager
@@ -229,13 +226,6 @@ def break_worker(
 ) -> Iterator[Condition]:
     worker = pick_worker(target, dice)
     with signal_each(worker.init, matches, signal) as victims:
-        yield once_struck(victims, replaced(target, worker))
-
-
-@contextmanager
-def slow_worker(target: Target, dice: Random) -> Iterator[Condition]:
-    worker = pick_worker(target, dice)
-    with signal_each(worker.init, is_ffmpeg, SIGSTOP) as victims, throttle(victims, CRAWL_SHARE):
         yield once_struck(victims, replaced(target, worker))
 
 
@@ -355,7 +345,6 @@ def partition_two_nodes(target: Target, dice: Random) -> Iterator[Condition]:
 # These take only seconds, so a run has more of them.
 BRIEF_FAULTS: dict[str, Fault] = {
     "role_killed": partial(kill, of_role("")),
-    "driver_killed": partial(kill, of_role("driver")),
     "zookeeper_leader_killed": partial(kill, of_role("zookeeper", "leader")),
     "agent_killed": partial(kill, only(is_agent, of_node)),
     "vp_workers_killed": partial(kill, only(is_vp_worker, of_role("spark-worker"))),
@@ -378,7 +367,6 @@ LONG_FAULTS: dict[str, Fault] = {
     "ffmpeg_crashes": partial(break_worker, is_ffmpeg, SIGSEGV),
     "ffmpeg_is_killed": partial(break_worker, is_ffmpeg, SIGKILL),
     "ffmpeg_hangs": partial(break_worker, is_ffmpeg, SIGSTOP),
-    "ffmpeg_crawls": slow_worker,
     "one_ffmpeg_hangs": partial(hang_once, is_ffmpeg),
     "vp_worker_hangs": partial(hang_once, is_vp_worker),
     "python_worker_hangs": partial(hang_once, is_python),

@@ -11,9 +11,12 @@ import random
 import signal
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 import figures
+import matrix
+from cells import CELLS, Cell, Victim
 from common import HERE, note, row, table
 from faults import BRIEF_FAULTS, LONG_FAULTS, PARTITIONS
 from nemesis import KINDS, Nemesis
@@ -55,6 +58,8 @@ def parse() -> argparse.Namespace:
     add("--state", type=Path, help="damage the running region with this state directory instead")
     add("--patch", type=Path, help="plant a bug in the region's copy of the driver or the roles")
     add("--bench", action="store_true", help="measure the cost of single gray faults instead")
+    add("--matrix", action="store_true", help="run each cell, or --only some, on its own region")
+    add("--limits", action="store_true", help="with --matrix: a long pause is a violation too")
 
     options = parser.parse_args()
     if options.patch and (options.state or options.instances == "machines"):
@@ -86,7 +91,10 @@ def build_deck(only: list[str] | None, has_machines: bool) -> list[str]:
     if only and not has_machines and PARTITIONS.keys() & only:
         sys.exit("nemesis: partitions need --instances machines")
     brief = BRIEF_FAULTS | PARTITIONS if has_machines else BRIEF_FAULTS
-    return only or list(LONG_FAULTS | OPERATIONS) + list(brief) * BRIEF_COPIES
+    # The number of workers varies by itself, so one kind of worker stands for both.
+    cells = [cell for cell in CELLS if cell.victim is not Victim.ONLY_WORKER]
+    possible = [cell.name for cell in cells if cell.is_possible(has_machines)]
+    return only or [*LONG_FAULTS, *OPERATIONS, *possible] + list(brief) * BRIEF_COPIES
 
 
 def report(nemesis: Nemesis, violations: list[str], path: Path) -> None:
@@ -113,6 +121,38 @@ def save_events(region: Region, path: Path) -> None:
     path.write_text(region.run("events", "--after", "0"))
 
 
+def run_matrix(options: argparse.Namespace, output: Path) -> list[str]:
+    cells = [cell for cell in CELLS if not options.only or cell.name in options.only]
+    if not cells or not all(cell.is_possible(has_machines=False) for cell in cells):
+        sys.exit("nemesis: --matrix needs root, and takes only the names of cells")
+
+    @contextlib.contextmanager
+    def open_own_region(cell: Cell) -> Iterator[Region]:
+        options.workers = 2 if cell.victim is Victim.ONE_OF_TWO_WORKERS else 1
+        directory = output / cell.name
+        directory.mkdir(exist_ok=True)
+        with open_region(options, directory) as region, contextlib.ExitStack() as at_end:
+            at_end.callback(save_events, region, directory / "events.log")
+            yield region
+
+    return matrix.run(cells, open_own_region, options.seed, options.limits)
+
+
+def run_on_one_region(options: argparse.Namespace, output: Path) -> list[str]:
+    with open_region(options, output) as region, contextlib.ExitStack() as at_end:
+        at_end.callback(save_events, region, output / "events.log")
+        target = Target(region)
+        if options.bench:
+            return figures.measure(target, random.Random(options.seed))
+
+        deck = build_deck(options.only, target.has_machines)
+        steps = plan_steps(options.seed, deck, options.overlap)
+        nemesis = Nemesis(target, steps, options.faults, required=options.only or [])
+        violations = nemesis.run()
+        report(nemesis, violations, output / "report.json")
+        return violations
+
+
 def main() -> int:
     options = parse()
     output = HERE / "build/nemesis" / str(options.seed)
@@ -122,18 +162,8 @@ def main() -> int:
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, lambda *_: sys.exit("nemesis: terminated"))
 
-    with open_region(options, output) as region, contextlib.ExitStack() as at_end:
-        at_end.callback(save_events, region, output / "events.log")
-        target = Target(region)
-        if options.bench:
-            violations = figures.measure(target, random.Random(options.seed))
-        else:
-            deck = build_deck(options.only, target.has_machines)
-            steps = plan_steps(options.seed, deck, options.overlap)
-            nemesis = Nemesis(target, steps, options.faults, required=options.only or [])
-            violations = nemesis.run()
-            report(nemesis, violations, output / "report.json")
-
+    run = run_matrix if options.matrix else run_on_one_region
+    violations = run(options, output)
     for violation in violations:
         print(f"VIOLATION: {violation}")
     note(f"seed {options.seed} has {len(violations)} violations; see {output}")

@@ -5,10 +5,11 @@ import time
 from collections.abc import Iterator
 from random import Random
 
+from cells import CELLS
 from checker import check_leaks, check_victims
 from common import note
 from faults import FAULTS, Missed, after
-from files import Files
+from files import Files, Upload
 from followers import add_recipe
 from inventory import take_inventory
 from operations import OPERATIONS
@@ -19,7 +20,7 @@ from schedule import SLOW_S, Step
 from streams import Stream
 from target import Condition, Target, wait_until
 
-KINDS = FAULTS | OPERATIONS
+KINDS = FAULTS | OPERATIONS | {cell.name: cell.inject for cell in CELLS}
 UPLOAD_EVERY_S = 6
 BATCH_EVERY_S = 90
 # Then a new broadcast begins, so that recordings are assembled during faults too, and so that a
@@ -54,6 +55,8 @@ class Nemesis:
         self.streams: list[Stream] = []
         self.episodes: list[Episode] = []
         self.injected = 0
+        # Each of these was uploaded when the fault of a cell began.
+        self.first_clips: list[Upload] = []
         self.struck_kinds: set[str] = set()
         self.missed_kinds: set[str] = set()
         # The longest delays of a boot and a termination together, in the current episode.
@@ -148,6 +151,8 @@ class Nemesis:
         self.target.inject("terminations", step.termination_delay_s)
         try:
             with KINDS[step.kind](self.target, Random(step.seed)) as is_over:
+                if step.kind not in FAULTS | OPERATIONS:
+                    self.first_clips.append(self.files.upload("short"))
                 self._wait(f"vp has dealt with {step.kind}", is_over)
         except Missed:
             note("  missed")

@@ -1,5 +1,6 @@
 """Works out how long each kind of fault has held up the uploads, without I/O."""
 
+import itertools
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -62,3 +63,36 @@ def summarize(episodes: list[Episode], uploads: list[Span]) -> dict[str, Summary
                 summary.pause_s = max(summary.pause_s or 0, pause_s)
                 summary.upload_s = max(summary.upload_s or 0, _find_longest_s(uploads, episode))
     return dict(sorted(summaries.items()))
+
+
+class Sample(NamedTuple):
+    """What an operator and a viewer see at one moment."""
+
+    unix_s: float
+    is_healthy: bool
+    live_edge: str
+
+
+class Cost(NamedTuple):
+    """What one fault has cost."""
+
+    # This is the time of a clip that was uploaded when the fault began.
+    clip_s: float
+    broadcast_pause_s: float
+    # This is the longest time for which uploads waited and none ended, under `HEALTHY`.
+    unnoticed_s: float
+
+
+def measure_cost(clip: Span, uploads: list[Span], samples: list[Sample]) -> Cost:
+    """The samples last from the beginning of the fault until the cluster has healed."""
+    changes = [next(equal) for _, equal in itertools.groupby(samples, lambda s: s.live_edge)]
+    times_s = [sample.unix_s for sample in [*changes, samples[-1]]]
+    broadcast_pause_s = max(later - earlier for earlier, later in itertools.pairwise(times_s))
+
+    unnoticed_s = 0.0
+    for pause in find_pauses(uploads):
+        during = [sample for sample in samples if pause.start <= sample.unix_s <= pause.end]
+        steps = itertools.pairwise(during)
+        healthy_s = sum(later.unix_s - own.unix_s for own, later in steps if own.is_healthy)
+        unnoticed_s = max(unnoticed_s, healthy_s)
+    return Cost(clip.end - clip.start, broadcast_pause_s, unnoticed_s)

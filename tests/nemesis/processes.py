@@ -58,9 +58,12 @@ class Process:
     @property
     def slot(self) -> str | None:
         """The slot's watchdog and its reaper, whose name is `exe`, count as the agent's."""
+        return self.read_variable("VP_SLOT") if self.name != "exe" else None
+
+    def read_variable(self, name: str) -> str | None:
         for variable in _read(self.pid, "environ").split("\0"):
-            if variable.startswith("VP_SLOT=") and self.name != "exe":
-                return variable.removeprefix("VP_SLOT=")
+            if variable.startswith(f"{name}="):
+                return variable.removeprefix(f"{name}=")
         return None
 
     def walk_up(self) -> Iterator["Process"]:
@@ -178,17 +181,3 @@ def signal_each(root: Process, matches: Matcher, signal: Signals) -> Iterator[li
 
     with pause(victims), watch(root, matches, strike):
         yield victims
-
-
-@contextlib.contextmanager
-def throttle(paused: list[Process], share: float) -> Iterator[None]:
-    """Lets paused processes run for this share of each second."""
-
-    def run_briefly() -> None:
-        alive = [process for process in paused if process.is_alive()]
-        send_all(alive, SIGCONT)
-        time.sleep(share)
-        send_all(alive, SIGSTOP)
-
-    with repeat(run_briefly, 1 - share):
-        yield

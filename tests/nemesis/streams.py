@@ -112,6 +112,13 @@ class Stream:
         own.sort(key=lambda record: record["submitted_unix_ms"])
         return [record["job"] for record in own]
 
+    def read_live_edge(self) -> str:
+        """Returns a text that changes whenever viewers get a new segment, or "" if none plays."""
+        for job in reversed(self._list_jobs("open")):
+            if window := self.region.record(job, "result").get("live"):
+                return f"{job} {window['first'] + len(window['segments'])}"
+        return ""
+
     def has_played_since(self, unix_s: float) -> bool:
         """Whether viewers get a segment that has arrived since then, on the current connection."""
         connection = self.connection

@@ -44,6 +44,15 @@ class Slot:
     name: str
     holder: Instance
     facts: dict[str, str]
+    volume: str | None
+
+    @property
+    def role(self) -> str:
+        return self.name.rpartition("-")[0]
+
+    @property
+    def is_active(self) -> bool:
+        return self.facts.get("mode") != "STANDBY"
 
     def list_processes(self) -> list[Process]:
         processes = self.holder.init.list_tree()
@@ -56,6 +65,8 @@ class Target:
         self.has_machines: bool = json.loads((region.state / "region.json").read_text())["machines"]
         self.s3 = self._connect("s3", "AWS_ENDPOINT_URL_S3")
         self.ec2 = self._connect("ec2", "AWS_ENDPOINT_URL")
+        # These are the instances that the cells of the matrix have hit.
+        self.victims: list[Instance] = []
 
     def _connect(self, service: str, endpoint_variable: str) -> Any:
         environment = self.region.environment
@@ -107,7 +118,7 @@ class Target:
         """Lists the healthy slots of one role, or of all."""
         instances = {instance.id: instance for instance in self.list_instances()}
         return [
-            Slot(slot["slot"], instances[slot["instance"]], slot["facts"])
+            Slot(slot["slot"], instances[slot["instance"]], slot["facts"], slot["volume"])
             for slot in self.ask("roles").get("slots", [])
             if role in ("", slot["role"])
             and slot["phase"] == "healthy"

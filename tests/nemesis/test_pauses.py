@@ -1,6 +1,6 @@
 import pytest
 
-from pauses import Episode, Span, Summary, find_pauses, summarize
+from pauses import Cost, Episode, Sample, Span, Summary, find_pauses, measure_cost, summarize
 
 
 @pytest.mark.parametrize(
@@ -30,3 +30,12 @@ def test_overlaps_and_slow_boots_are_reported_apart() -> None:
         "hang": Summary(faults=2, pause_s=18, upload_s=29, combined_pause_s=50),
         "kill": Summary(faults=2, combined_pause_s=70),
     }
+
+
+def test_a_standstill_is_unnoticed_only_while_the_cluster_says_that_it_is_healthy() -> None:
+    clip = Span(0, 50)
+    samples = [
+        Sample(second, is_healthy=not 20 <= second < 45, live_edge=str(max(second, 30)))
+        for second in range(60)
+    ]
+    assert measure_cost(clip, [clip], samples) == Cost(50, broadcast_pause_s=31, unnoticed_s=25)
