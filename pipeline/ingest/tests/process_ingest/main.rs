@@ -365,17 +365,19 @@ async fn check_packets_and_watermarks_are_probed(mut uploads: Uploads, clip: &Pa
 
 /// A worker probes instead. The attempt must not fail, because SQS would hold back other uploads.
 async fn check_useless_responses_of_probe(mut uploads: Uploads, clip: &Path) {
-    for (key, response) in [
-        ("crashing.mp4", Response::Failed("ffprobe has crashed".into())),
-        ("forged.mp4", Response::Returned("nonsense".into())),
-        ("verbose.mp4", Response::Returned(serde_json::to_vec(&Reply::TooLarge).unwrap())),
+    let too_large = serde_json::to_vec(&Reply::TooLarge).unwrap();
+    // After a crash the plan is made without reading the upload, so Kafka only announces it.
+    for (key, response, payload) in [
+        ("crashing.mp4", Response::Failed("ffprobe has crashed".into()), Vec::new()),
+        ("forged.mp4", Response::Returned("nonsense".into()), Vec::new()),
+        ("verbose.mp4", Response::Returned(too_large), fs::read(clip).unwrap()),
     ] {
         let job = uploads.add(key, clip).await;
         uploads.lambda.forged = Some(response);
         uploads.attempt(1, key).await.unwrap();
 
         assert_eq!(uploads.read::<Plan>(keys::plan(&job)).await.spec.source, None);
-        assert!(uploads.read_payloads(&job).await.concat() == fs::read(clip).unwrap());
+        assert!(uploads.read_payloads(&job).await.concat() == payload, "{key}");
     }
 }
 
