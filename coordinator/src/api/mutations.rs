@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, str::FromStr};
 
 use tonic::Status;
 use vp_cluster::{
-    ClusterState, Command, Lifecycle, NodeId, Observations, RoleName, SlotId, Spec,
+    ClusterState, Command, Lifecycle, Node, NodeId, Observations, RoleName, SlotId, Spec,
     ensembles::zookeeper_reset, failure_detector,
 };
 use vp_proto::v1;
@@ -75,10 +75,14 @@ pub fn drain(state: &ClusterState, request: v1::DrainRequest) -> Result<Mutation
     Ok(Mutation::new(request_id, Command::SetDraining { node, draining: !undo }, note))
 }
 
-pub fn cordon(request: v1::CordonRequest) -> Result<Mutation, Status> {
+pub fn cordon(state: &ClusterState, request: v1::CordonRequest) -> Result<Mutation, Status> {
     let v1::CordonRequest { instance_id, undo, request_id } = request;
     let node = NodeId(instance_id);
-    let note = if undo {
+    let is_drained_by_hand =
+        |record: &Node| record.lifecycle == Lifecycle::Draining && record.leaving.is_none();
+    let note = if state.nodes.get(&node).is_some_and(is_drained_by_hand) {
+        format!("{node} is still being drained, until you run 'vpctl drain {node} --undo'")
+    } else if undo {
         format!("{node} can get slots again")
     } else {
         format!("{node} is cordoned: it keeps its slots, gets no new ones, and is not replaced")

@@ -149,7 +149,7 @@ impl Operators for OperatorsApi {
 
     async fn cordon(&self, request: Request<v1::CordonRequest>) -> Reply<v1::Accepted> {
         audit::note_arguments(&request);
-        self.mutate(mutations::cordon(request.into_inner())).await
+        self.mutate(mutations::cordon(&self.leader.state(), request.into_inner())).await
     }
 
     async fn move_slot(&self, request: Request<v1::MoveRequest>) -> Reply<v1::Accepted> {

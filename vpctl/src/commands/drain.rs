@@ -76,6 +76,7 @@ async fn wait_until_empty(
                     bar.finish_and_clear();
                     screen.note(&format!(
                         "{instance} keeps {} until another instance joins; \
+                         `vpctl scale core N` adds some, and \
                          `vpctl drain {instance} --undo` cancels the drain",
                         remaining.join(" ")
                     ));
