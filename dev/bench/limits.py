@@ -1,4 +1,4 @@
-"""Checks the limits on speed, and that a saturated host loses no node."""
+"""Checks the limits on speed."""
 
 import collections
 import os
@@ -6,10 +6,9 @@ import re
 import shlex
 import subprocess
 import sys
-import time
 
 from common import HERE, note, row, table
-from region import can_boot_machines, start
+from region import can_boot_machines
 
 # These are the filters for each test binary. Without one, all its tests run.
 TESTS = {
@@ -18,12 +17,6 @@ TESTS = {
     "machines": ["the_pods_of_a_terminated_instance"],
 }
 MEASUREMENT = re.compile(r"speed: (.+): (\d+) ms of (\d+) ms")
-
-ENCODER = "ffmpeg -nostdin -v error -f lavfi -i testsrc2=s=1280x720:r=200 -c:v libx264 -f null -"
-# Two of these only compute, and two also move memory.
-LOAD = (["yes"], ["yes"], ENCODER.split(), ENCODER.split())
-SATURATION_S = 300
-LOSSES = {"node_lost", "node_fenced", "slot_unassigned"}
 
 
 def run_tests(binary: str, filters: list[str]) -> subprocess.CompletedProcess[str]:
@@ -58,19 +51,3 @@ def check() -> bool:
     for (what, limit_ms), measured in times_ms.items():
         row(what, f"{max(measured) / 1000:.2f} s", f"≤ {limit_ms / 1000:g} s", len(measured))
     return passed
-
-
-def check_saturation() -> bool:
-    """Returns whether no node is lost and no slot moves while the cores are busy."""
-    with start("--instances", "processes", "--nodes", "5", "--workers", "2") as region:
-        revision = region.json("status")["revision"]
-        processes = [subprocess.Popen(command, stdout=subprocess.DEVNULL) for command in LOAD]
-        try:
-            time.sleep(SATURATION_S)
-        finally:
-            for process in processes:
-                process.kill()
-        losses = [event for event in region.events(revision) if event["kind"] in LOSSES]
-
-    print(f"Nodes lost or slots moved in {SATURATION_S} s of saturation: {losses or 'none'}")
-    return not losses

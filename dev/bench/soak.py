@@ -68,6 +68,10 @@ def make_clip(directory: Path) -> None:
     inputs.ffmpeg(video, audio, encoder, directory / "clip.mp4")
 
 
+def find_clip() -> Path:
+    return cached("soak", digest(Path(__file__), inputs.key()), make_clip) / "clip.mp4"
+
+
 @contextlib.contextmanager
 def broadcast(region: Region, clip: Path) -> Iterator[str]:
     """Publishes the clip in a loop, and yields the job. No other job may be open."""
@@ -101,7 +105,7 @@ def report(periods: list[list[Sample]]) -> bool:
 
 def check() -> bool:
     """Returns whether nothing keeps growing. Exits if a job fails or the driver ends."""
-    clip = cached("soak", digest(Path(__file__), inputs.key()), make_clip) / "clip.mp4"
+    clip = find_clip()
     clips_per_period = DURATION_S // CLIP_EVERY_S // PERIODS
     periods: list[list[Sample]] = [[] for _ in range(PERIODS)]
 
