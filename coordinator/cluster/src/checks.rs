@@ -4,13 +4,13 @@
 //! |---|---|---|
 //! | on one instance | are killed, and move if they can | is replaced |
 //! | on most of a zone | are killed, and move if they can | stays, with an alarm |
-//! | in the other zones too | do not serve, and are left alone | stays, with an alarm |
+//! | in other zones or most of a group | do not serve, and are left alone | stays, with an alarm |
 
 use std::collections::BTreeMap;
 
 use crate::model::{
-    Alarm, AlarmKind, CLUSTER, Check, ClusterState, Doubt, Doubts, Membership, Need, NodeId,
-    Observations, Phase, RoleSpec, Slot, SlotId, Symptom, Zone, coordinator_subject,
+    Alarm, AlarmKind, CLUSTER, Check, ClusterState, Doubt, Doubts, Group, Membership, Need, Node,
+    NodeId, Observations, Phase, RoleSpec, Slot, SlotId, Symptom, Zone, coordinator_subject,
     reconcile_timers,
 };
 
@@ -60,7 +60,7 @@ pub fn list_findings<'a>(
         return Vec::new();
     }
 
-    let mut findings = compare(state, obs, &node.zone, &observed.doubts);
+    let mut findings = compare(state, obs, Place::of(node), &observed.doubts);
     findings.retain(|finding| should_pass(state, obs, id, finding.check));
     findings
 }
@@ -125,8 +125,17 @@ pub(crate) fn is_exonerated(
 ) -> bool {
     let checks = obs.nodes.get(id).into_iter().flat_map(|observed| observed.doubts.keys());
     let mut doubted = checks.filter(|check| check.symptom() == symptom);
-    let zone = &state.nodes[id].zone;
-    knows_peers(obs) && doubted.all(|check| locate(state, obs, zone, check) != Scope::Instance)
+    let place = Place::of(&state.nodes[id]);
+    knows_peers(obs) && doubted.all(|check| locate(state, obs, place, check) != Scope::Instance)
+}
+
+/// Whether a node's checks explain why its tasks fail: one fails, or has lately done so on its
+/// peers too.
+pub(crate) fn explains_tasks(state: &ClusterState, obs: &Observations, id: &NodeId) -> bool {
+    let place = Place::of(&state.nodes[id]);
+    let mut doubted = obs.nodes.get(id).into_iter().flat_map(|observed| observed.doubts.keys());
+    !list_findings(state, obs, id).is_empty()
+        || doubted.any(|check| locate(state, obs, place, check) != Scope::Instance)
 }
 
 /// Lists the checks that fail on coordinators, each with the number of its coordinator.
@@ -137,7 +146,7 @@ pub fn list_coordinator_findings<'a>(
     let mut findings = Vec::new();
     for (number, observed) in state.coordinators.slots.keys().zip(&obs.coordinators) {
         let Some(doubts) = &observed.doubts else { continue };
-        let own = compare(state, obs, &observed.zone, doubts);
+        let own = compare(state, obs, Place { zone: &observed.zone, group: None }, doubts);
         findings.extend(own.into_iter().map(|finding| (*number, finding)));
     }
     findings
@@ -146,14 +155,14 @@ pub fn list_coordinator_findings<'a>(
 fn compare<'a>(
     state: &ClusterState,
     obs: &Observations,
-    zone: &Zone,
+    place: Place<'_>,
     doubts: &'a Doubts,
 ) -> Vec<Finding<'a>> {
     let failing = doubts.iter().filter(|(_, doubt)| doubt.failures >= FAILED_ROUNDS);
     let findings = failing.map(|(check, doubt)| Finding {
         check,
         doubt,
-        scope: locate(state, obs, zone, check),
+        scope: locate(state, obs, place, check),
     });
     findings.collect()
 }
@@ -163,24 +172,55 @@ fn knows_peers(obs: &Observations) -> bool {
     obs.elapsed_ms(obs.leading_since_ms) >= obs.lease_ms
 }
 
+/// What an instance has in common with its peers. A coordinator has no group.
+#[derive(Clone, Copy)]
+struct Place<'a> {
+    zone: &'a Zone,
+    group: Option<Group>,
+}
+
+impl<'a> Place<'a> {
+    fn of(node: &'a Node) -> Self {
+        Self { zone: &node.zone, group: Some(node.group) }
+    }
+}
+
 #[derive(Default)]
 struct Tally {
     instances: usize,
     in_doubt: usize,
 }
 
-/// Decides how far a failure in `zone` reaches. A peer passes only if its check is in no doubt.
-fn locate(state: &ClusterState, obs: &Observations, zone: &Zone, check: &Check) -> Scope {
+impl Tally {
+    fn add(&mut self, has_failed: bool) {
+        self.instances += 1;
+        self.in_doubt += usize::from(has_failed);
+    }
+
+    fn has_mostly_failed(&self) -> bool {
+        self.in_doubt > 1 && self.in_doubt * 2 > self.instances
+    }
+}
+
+/// Decides how far a failure at `place` reaches. A peer passes only if its check is in no doubt.
+fn locate(state: &ClusterState, obs: &Observations, place: Place<'_>, check: &Check) -> Scope {
+    let is_of_volume = matches!(check, Check::Volume(_));
+    let has_volume = |id: &NodeId| {
+        state.slots.values().any(|slot| slot.holder.as_ref() == Some(id) && slot.volume.is_some())
+    };
     let heard = state.nodes.iter().filter(|(id, node)| node.is_live() && obs.is_heard(id));
-    let nodes = heard.map(|(id, node)| (&node.zone, &obs.nodes[id].doubts));
+    let checking = heard.filter(|(id, _)| !is_of_volume || has_volume(id));
+    let nodes = checking.map(|(id, node)| (Place::of(node), &obs.nodes[id].doubts));
     let coordinators = obs.coordinators.iter().filter_map(|coordinator| {
-        let runs_check = *check != Check::Reach(Need::Kafka);
-        Some((&coordinator.zone, coordinator.doubts.as_ref().filter(|_| runs_check)?))
+        let runs_check = !is_of_volume && *check != Check::Reach(Need::Kafka);
+        let doubts = coordinator.doubts.as_ref().filter(|_| runs_check)?;
+        Some((Place { zone: &coordinator.zone, group: None }, doubts))
     });
 
     let mut inside = Tally::default();
     let mut outside = Tally::default();
-    for (peer_zone, doubts) in nodes.chain(coordinators) {
+    let mut group = Tally::default();
+    for (peer, doubts) in nodes.chain(coordinators) {
         let similar = || doubts.iter().filter(|(other, _)| other.resembles(check));
         let has_failed = similar().any(|(_, doubt)| doubt.failures > 0 || doubt.has_passed);
         // An instance that has just booted has no result yet.
@@ -188,12 +228,14 @@ fn locate(state: &ClusterState, obs: &Observations, zone: &Zone, check: &Check) 
             continue;
         }
 
-        let tally = if peer_zone == zone { &mut inside } else { &mut outside };
-        tally.instances += 1;
-        tally.in_doubt += usize::from(has_failed);
+        let tally = if peer.zone == place.zone { &mut inside } else { &mut outside };
+        tally.add(has_failed);
+        if peer.group == place.group {
+            group.add(has_failed);
+        }
     }
 
-    let fails_in_zone = inside.in_doubt > 1 && inside.in_doubt * 2 > inside.instances;
+    let fails_in_zone = inside.has_mostly_failed();
     let fails_outside = match outside.instances {
         0 => fails_in_zone,
         instances => outside.in_doubt * 2 >= instances,
@@ -202,6 +244,9 @@ fn locate(state: &ClusterState, obs: &Observations, zone: &Zone, check: &Check) 
         Scope::Everywhere
     } else if fails_in_zone {
         Scope::Zone
+    } else if group.has_mostly_failed() {
+        // The instances of a group share their image, role and security group.
+        Scope::Everywhere
     } else {
         Scope::Instance
     }

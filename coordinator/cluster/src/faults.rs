@@ -79,7 +79,7 @@ fn find_faults<'a>(state: &'a ClusterState, obs: &Observations) -> BTreeMap<&'a 
     let faulty_workers = read_faulty_workers(state, obs);
     for (id, node) in &state.nodes {
         // A failing check explains why tasks fail, and knows better whether the node is the cause.
-        let is_explained = !checks::list_findings(state, obs, id).is_empty();
+        let is_explained = checks::explains_tasks(state, obs, id);
         let of_tasks = faulty_workers.get(node.address.as_str()).copied();
         let of_tasks = of_tasks.filter(|_| node.group == Group::Workers && !is_explained);
         if let Some(symptom) = checks::find_own_fault(state, obs, id).or(of_tasks) {

@@ -73,6 +73,23 @@ fn a_worker_that_fails_a_check_does_not_wait_for_its_successor() {
 }
 
 #[test]
+fn a_failure_of_a_whole_group_or_of_all_volumes_is_no_fault_of_a_node() {
+    let mut world = World::new(spec_with_groups(2));
+    world.pass(20);
+    let workers = world.nodes(Group::Workers);
+    fail(&mut world, &workers, &S3);
+    for (_, slot) in world.s.state.slots.clone() {
+        if let (Some(holder), Some(volume)) = (slot.holder, slot.volume) {
+            fail(&mut world, &[holder], &Check::Volume(volume.id));
+        }
+    }
+
+    world.pass(HOUR_S);
+    assert_eq!(world.terminated, []);
+    assert!(world.s.alarms().iter().any(|alarm| alarm.key().1 == "check_fails"));
+}
+
+#[test]
 fn a_node_whose_root_disk_hangs_is_terminated_without_a_drain() {
     let mut world = start();
     let node = world.s.holder("kafka-1");

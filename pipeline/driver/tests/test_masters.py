@@ -84,3 +84,16 @@ def test_a_worker_fails_if_none_of_its_executors_registers(
         page["finishedexecutors"] = [{"id": number, "appid": app} for number in range(newest + 1)]
         monitor.poll({"a"}, serving={"a"} if poll == serving_at else set())
     assert monitor.failing == ({"a"} if is_failing else set())
+
+
+@pytest.mark.parametrize(("serving", "failing"), [(set(), set()), ({"b"}, {"a"})])
+def test_no_worker_is_blamed_if_executors_register_on_none(
+    monkeypatch: pytest.MonkeyPatch, serving: set[str], failing: set[str]
+) -> None:
+    page: dict[str, object] = {"finishedexecutors": []}
+    monkeypatch.setattr(masters, "read_page", lambda *_: page)
+    monitor = LaunchMonitor("ours", timeout_s=100)
+    for number in range(10):
+        page["executors"] = [{"id": number, "appid": "ours"}]
+        monitor.poll({"a", "b"}, serving)
+    assert monitor.failing == failing

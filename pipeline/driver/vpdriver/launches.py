@@ -43,6 +43,12 @@ class LaunchMonitor:
                 launches.executor_ids.add(max(executor_ids))
                 launches.waited_s += masters.CHECK_EVERY_S
 
+        # If executors fail to come up on several workers and on all of them, none is the cause.
+        relaunches = [len(launches.executor_ids) > 1 for launches in self.launches.values()]
+        if len(relaunches) == len(addresses) > 1 and all(relaunches):
+            self.failing = set()
+            return
+
         self.failing = {
             address
             for address, launches in self.launches.items()
