@@ -115,6 +115,7 @@ mod tests {
                 "history.json",
                 "open/",
                 "driver/",
+                "archive/",
                 "references/",
                 "batch-state/",
                 "work/"

@@ -11,6 +11,7 @@ import sys
 import time
 import traceback
 from concurrent.futures import Future, ThreadPoolExecutor
+from pathlib import Path
 
 from pyspark import SparkContext
 from pyspark.sql import SparkSession
@@ -39,9 +40,8 @@ MAX_S3_OUTAGE_S = 15.0
 def run_intake(settings: Settings, processor: Processor) -> None:
     """Copies blocks from Kafka to S3. Tasks run meanwhile, even if Kafka is unavailable."""
     # Only the query needs the checkpoint and Spark SQL, so no task waits for these slow steps.
-    directory = retry("s3", lambda: fence.seed_directory(settings.store, settings.generation))
-    log("checkpoint directory ready", generation=settings.generation, directory=directory)
-    checkpoint = Checkpoint(settings.store, directory)
+    directory = Path(settings.run_dir, "checkpoint")
+    checkpoint = retry("s3", lambda: Checkpoint(settings.store, directory))
     spark = SparkSession.builder.getOrCreate()
 
     intake = Intake(spark, settings, checkpoint, processor)

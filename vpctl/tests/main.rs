@@ -3,6 +3,7 @@
 
 use std::process::Command;
 
+mod archive;
 mod audit;
 mod batch;
 mod cluster;

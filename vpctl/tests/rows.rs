@@ -35,7 +35,7 @@ impl Job {
             stream: "0123456789ab".into(),
             renditions: 1,
             rows_lookahead_s: Some(0.0),
-            transform_lookahead_s: None,
+            ..PlannedBroadcast::default()
         };
         Self::open(PlannedInput::Broadcast(broadcast), &[ROWS]).await
     }

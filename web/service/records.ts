@@ -19,8 +19,89 @@ export const RETRY_PREFIX = "retry-";
 export const BACKUP_DAYS = 30;
 export const LIVE_MASTER_PLAYLIST = "live.m3u8";
 export const SEGMENT_OFFSET_S = 10;
+export const LIVE_RECIPE = "live stream";
+export const EXPORT_SPEC = {
+  "limits": {
+    "duration_s": 172800,
+    "output_bytes": 1125899906842624,
+    "pixels": 100000000,
+    "probe_s": 300,
+  },
+  "recipe": {
+    "edits": {},
+    "name": "live stream",
+    "outputs": [
+      {
+        "kind": {
+          "hls": {
+            "audio": {"bitrate_kbps": 128},
+            "heights": [1080, 720, 480, 360],
+            "videos": [
+              {"codec": "h264", "crf": 24, "effect": "none", "preset": "veryfast", "threads": 2},
+            ],
+          },
+        },
+        "name": "hls.m3u8",
+      },
+    ],
+    "summary": "Live stream",
+  },
+  "source": null,
+};
+export const EXPORT_OUTPUT = {
+  "columns": null,
+  "kind": "transcode",
+  "name": "recording.mp4",
+  "rows": null,
+};
+export const MAX_EXPORT_HOURS = 12;
 export const LIVE_PREFIX = "live";
 export const LIVE_TARGET_DURATION_S = 3;
+
+// Where each series ends. The rows are never ahead of the video.
+export interface ArchiveEnds {
+  rows: ArchivePosition;
+  video: ArchivePosition;
+}
+
+// The index of a part. It is written last, and only once.
+export interface ArchivePart {
+  audio?: ArchivedTrack | null;
+  end: ArchivePosition;
+  start: ArchivePosition;
+  start_unix_ms: number;
+  // The names of its files begin with this: its number, and a hash of its content.
+  stem: string;
+  // The largest rendition, if the part has recorded video.
+  video?: ArchivedTrack | null;
+}
+
+// The boundary before a part, with the running totals of all earlier parts.
+export interface ArchivePosition {
+  // Video has one entry, and rows have one for each of the plan's `rows` outputs. There are none
+  // before the first part.
+  bytes: number[];
+  part: number;
+  // The number of the part's first segment.
+  segment: number;
+  // Where the earlier parts end on the timeline.
+  time_s: number;
+  // When their last frame has ended.
+  unix_ms: number;
+}
+
+export interface ArchivedSegment {
+  bytes: number;
+  duration_s: number;
+  // When its video has begun.
+  unix_ms: number;
+}
+
+// One file, which has an initialization segment and then the media segments.
+export interface ArchivedTrack {
+  init_bytes: number;
+  segments: ArchivedSegment[];
+}
 
 // The duration of the transcoded audio.
 export interface AudioSummary {
@@ -29,6 +110,8 @@ export interface AudioSummary {
 
 // What a publisher sends to a live stream in one session, including its reconnections.
 export interface Broadcast {
+  // With this, the job only makes a video from the stream's archive.
+  export?: Interval | null;
   owner: string;
   started_unix_ms: number;
   // The id of the owner's stream.
@@ -44,6 +127,8 @@ export interface CancelRequest {
 
 // The record `closed.json`: the final result and when the job was closed.
 export interface Closed {
+  // Where the archive of a broadcast ends.
+  archive?: ArchiveEnds | null;
   audio?: AudioSummary | null;
   // During a chunked transcode, this has one digit for each chunk: `1` if it is done, else `0`.
   chunks?: string | null;
@@ -78,6 +163,8 @@ export interface Closed {
 // The durations of a segment's tracks, which differ because video and audio frames do not align.
 export interface Durations {
   audio_s: number;
+  // Copied video has needed the same initialization segment since the segment with this number.
+  format?: number;
   // This is 0 in the last segment of a broadcast, which has only audio.
   video_s: number;
 }
@@ -92,6 +179,12 @@ export interface FailedAttempt {
   worker?: string | null;
 }
 
+export interface Interval {
+  from_unix_ms: number;
+  // This is exclusive.
+  to_unix_ms: number;
+}
+
 // The first 20 hex digits of a SHA-256 over the job's input, recipe name and edits.
 //
 // Because the id is derived, an event that is delivered twice does not create a second job.
@@ -104,6 +197,8 @@ export type JobInput =
 
 // The record `result.json`: the state of the job, and its outputs.
 export interface JobResult {
+  // Where the archive of a broadcast ends.
+  archive?: ArchiveEnds | null;
   audio?: AudioSummary | null;
   // During a chunked transcode, this has one digit for each chunk: `1` if it is done, else `0`.
   chunks?: string | null;
@@ -145,6 +240,8 @@ export interface JobWarning {
 export interface Live {
   // How many of the largest renditions are left out, because the workers cannot keep up.
   dropped_renditions: number;
+  // Where the window ends on the timeline.
+  end_s?: number;
   // The media sequence number of the first segment.
   first: number;
   // Sentences for the user.
@@ -223,19 +320,37 @@ export interface PlannedBatch {
 
 // A broadcast, whose tasks arrive one by one in `Segment` records.
 export interface PlannedBroadcast {
-  // The number of video renditions in its ladder.
+  // Whether its video goes through an encoder, so that it needs cores of its own.
+  is_encoded?: boolean;
+  // Up to this duration it becomes a recording at its end. It is 0 with a retention.
+  max_recording_s?: number;
+  // A part of its archive lasts about this long.
+  part_s: number;
+  // The number of video renditions, which is 0 if it keeps no video.
   renditions: number;
+  // This applies once the stream is deleted. Until then, the stream's own does.
+  retention?: Retention;
+  // That video must also have so many frames, which takes longer if they are sparse.
+  rows_lookahead_frames?: number;
   // With rows, this much video must follow a segment before their task can run.
   rows_lookahead_s?: number | null;
   // The id of the owner's stream.
   stream: string;
+  transform_lookahead_frames?: number;
   // With a transform, this much video must follow a segment before it can be encoded.
   transform_lookahead_s?: number | null;
 }
 
-// Where tasks get their input. The variants have no field in common, so their JSON needs no tag.
+// An interval of a stream's archive.
+export interface PlannedExport {
+  from_unix_ms: number;
+  stream: string;
+  to_unix_ms: number;
+}
+
+// Where tasks get their input. Each variant has fields of its own, so its JSON needs no tag.
 export type PlannedInput =
-  PlannedUpload | PlannedBroadcast;
+  PlannedUpload | PlannedBroadcast | PlannedExport;
 
 // What the web app needs to know to present an output of the recipe.
 export interface PlannedOutput {
@@ -259,7 +374,15 @@ export interface PlannedUpload {
 
 // Why a job makes no progress. Code branches on this, and people read the job's `reason`.
 export type ReasonCode =
-  "no_worker" | "failing" | "queued" | "slow" | "unplanned" | "unclosed" | "bug";
+  "no_worker" | "failing" | "queued" | "slow" | "unplanned" | "unclosed" | "held" | "bug";
+
+// For how long a stream keeps its archive.
+export interface Retention {
+  // Rows are deleted after so many seconds. They stay at least as long as their video.
+  keep_rows_s?: number | null;
+  // Video is deleted after so many seconds. Without this, it stays until it is deleted.
+  keep_s?: number | null;
+}
 
 // How far the rows of a broadcast are.
 export interface RowsProgress {
@@ -391,5 +514,6 @@ export type WarningCode =
   "loudness_missed" |
   "no_captions" |
   "live_input_lost" |
+  "not_recorded" |
   "function_failed" |
   "leftover_files";

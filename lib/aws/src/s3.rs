@@ -15,10 +15,10 @@ use aws_sdk_s3::{
     operation::get_object::builders::GetObjectFluentBuilder,
     operation::list_objects_v2::builders::ListObjectsV2FluentBuilder,
     primitives::DateTime,
-    types::{Object, OptionalObjectAttributes, RestoreStatus},
+    types::builders::ObjectIdentifierBuilder,
+    types::{Delete, Object, ObjectIdentifier, OptionalObjectAttributes, RestoreStatus},
 };
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, stream};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::io::AsyncWriteExt;
@@ -26,7 +26,6 @@ use vp_common::with_causes;
 
 use crate::Session;
 
-const DELETES_AT_ONCE: usize = 16;
 /// The most that S3 lists in one answer.
 const PAGE_KEYS: usize = 1000;
 
@@ -399,11 +398,49 @@ impl ObjectStore {
         }
     }
 
-    /// Deletes every object whose key begins with `prefix`.
+    /// Deletes those of these objects that exist, with one request for each thousand.
+    pub async fn delete_many(&self, bucket: &str, keys: &[String]) -> Result<(), StoreError> {
+        for page in keys.chunks(PAGE_KEYS) {
+            let objects = page.iter().map(|key| ObjectIdentifier::builder().key(key));
+            self.delete_batch(bucket, objects.collect()).await?;
+        }
+        Ok(())
+    }
+
+    /// Deletes up to a thousand objects with this prefix. Returns whether that was all.
+    pub async fn delete_page(&self, bucket: &str, prefix: &str) -> Result<bool, StoreError> {
+        let page = self.list_first(bucket, prefix, PAGE_KEYS).await?;
+        let keys: Vec<String> = page.into_iter().map(|object| object.key).collect();
+        self.delete_many(bucket, &keys).await?;
+        Ok(keys.len() < PAGE_KEYS)
+    }
+
+    /// Deletes every object whose key begins with `prefix`. If it is interrupted, the next call has
+    /// less to do.
     pub async fn delete_all(&self, bucket: &str, prefix: &str) -> Result<(), StoreError> {
-        let listed = stream::iter(self.list(bucket, prefix).await?);
-        let deletes = listed.map(|one| async move { self.delete(bucket, &one.key).await });
-        deletes.buffer_unordered(DELETES_AT_ONCE).try_collect().await
+        while !self.delete_page(bucket, prefix).await? {}
+        Ok(())
+    }
+
+    async fn delete_batch(
+        &self,
+        bucket: &str,
+        objects: Vec<ObjectIdentifierBuilder>,
+    ) -> Result<(), StoreError> {
+        let refuse = |key: &str, reason: String| StoreError::Refused {
+            place: format!("{bucket}/{key}"),
+            reason,
+        };
+        let mut batch = Delete::builder().quiet(true);
+        for object in objects {
+            batch = batch.objects(object.build().map_err(|error| refuse("", error.to_string()))?);
+        }
+        let batch = batch.build().map_err(|error| refuse("", error.to_string()))?;
+
+        let answer = self.client.delete_objects().bucket(bucket).delete(batch).send().await;
+        let answer = answer.map_err(|error| classify(bucket, "", error))?;
+        let Some(error) = answer.errors().first() else { return Ok(()) };
+        Err(refuse(error.key().unwrap_or_default(), error.message().unwrap_or_default().to_owned()))
     }
 }
 

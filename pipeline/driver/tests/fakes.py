@@ -6,11 +6,10 @@ from concurrent.futures import Executor, Future
 from typing import Any
 
 from vpdriver import keys
+from vpdriver.batch_records import ITEMS_PER_PAGE, Batch
 from vpdriver.errors import Interrupted
 from vpdriver.objects import Store, to_json
 from vpdriver.records import (
-    ITEMS_PER_PAGE,
-    Batch,
     Finished,
     JobWarning,
     Outcome,

@@ -5,7 +5,7 @@ import io
 import json
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 from unittest.mock import Mock
 
 from fakes import FINISHED, JOB, InstantPool, MemoryStore, build_success, make_plan, make_task
@@ -17,7 +17,17 @@ from vpdriver.job import Attempt
 from vpdriver.objects import to_json
 from vpdriver.processor import Processor
 from vpdriver.progress import Demand
-from vpdriver.records import Durations, Outcome, PlannedBroadcast, Request, Segment, Task, Tasks
+from vpdriver.records import (
+    ArchivePosition,
+    Durations,
+    Outcome,
+    PackRange,
+    PlannedBroadcast,
+    Request,
+    Segment,
+    Task,
+    Tasks,
+)
 from vpdriver.transcoder import build_failure
 
 TIMEOUT_S = 100
@@ -43,6 +53,9 @@ class Simulation:
         self.store = MemoryStore()
         self.cores = 2
         self.now = 0.0
+        self.has_rows = False
+        self.segment_s = 2.0
+        self.deleted_segments = 0
         self.outcomes: dict[str, Outcome | None] = {"assemble": build_success(finished=FINISHED)}
         self.cancelled_attempts_respond = True
         self.canaries_respond = True
@@ -80,7 +93,23 @@ class Simulation:
     def run(self, group: str, address: str, request: Request) -> Outcome | None:
         outcome = self._find_outcome(group, request["task"]["name"])
         assert outcome
+        pack = request.get("pack")
+        if pack and outcome["state"] == "done" and not outcome["stages"]:
+            return {**outcome, "archive": self._pack(request["plan"]["job"], pack)}
         return outcome
+
+    def _pack(self, job: str, pack: PackRange) -> ArchivePosition:
+        """Archives all segments of the range, and deletes those of the part before."""
+        start = pack["start"]
+        if pack["series"] == "rows" or not self.has_rows:
+            for number in range(self.deleted_segments, start["segment"]):
+                self.store.objects.pop(keys.segment(job, str(number)), None)
+                self.store.objects.pop(Block(job, number).key, None)
+            self.deleted_segments = start["segment"]
+
+        time_s = self.segment_s * pack["end_segment"]
+        end = {"segment": pack["end_segment"], "time_s": time_s, "unix_ms": round(1000 * time_s)}
+        return cast(ArchivePosition, {**start, **end, "part": start["part"] + 1})
 
     def _start_canary(self, run: Callable[..., Any], group: str, address: str) -> Future[Any]:
         if self.canaries_respond:
@@ -157,6 +186,8 @@ class Simulation:
         plan["input"] = PlannedBroadcast(
             stream="0123456789ab",
             renditions=3,
+            is_encoded=True,
+            part_s=60,
             rows_lookahead_s=rows_lookahead_s,
             transform_lookahead_s=transform_lookahead_s,
         )
@@ -228,8 +259,6 @@ class Simulation:
 class LiveSimulation(Simulation):
     """Also simulates live ingest for the broadcast JOB. Segment N has block N and costs 1 s."""
 
-    has_rows = False
-
     def __init__(
         self, rows_lookahead_s: float | None = None, transform_lookahead_s: float | None = None
     ) -> None:
@@ -244,6 +273,11 @@ class LiveSimulation(Simulation):
         assert outcome
         return {**outcome, "spent_s": 1}
 
+    def submit(self, job: str = JOB) -> None:
+        """Beside a broadcast, the driver relies on Kafka or the feeder to announce a job."""
+        super().submit(job)
+        self.driver.discovery.listing_requested.set()
+
     def send_segments(
         self,
         count: int = 1,
@@ -253,11 +287,13 @@ class LiveSimulation(Simulation):
     ) -> None:
         """Writes the records of the next segments, and with `has_arrived` also their blocks."""
         for number in range(self.sent_segments, self.sent_segments + count):
-            task = make_task(f"live-{number}", 2 * number, [number], cost_s=1)
+            task = make_task(f"live-{number}", self.segment_s * number, [number], cost_s=1)
             durations = Durations(video_s=video_s, audio_s=2)
             segment = Segment(task=task, durations=durations, notes=list(notes))
             if self.has_rows and video_s:
-                segment["rows"] = make_task(f"rows-{number}", 2 * number, [number], cost_s=0.1)
+                segment["rows"] = make_task(
+                    f"rows-{number}", self.segment_s * number, [number], cost_s=0.1
+                )
             self.store.objects[keys.segment(JOB, str(number))] = to_json(segment)
             if has_arrived:
                 block = Block(JOB, number)

@@ -1,4 +1,4 @@
-"""How live and VOD jobs share the cores."""
+"""How the classes of tasks share the cores."""
 
 from collections import Counter
 
@@ -19,7 +19,8 @@ def make_job(number: int, description: str) -> Job:
 
     A `file` has ten chunks, and `unchunked` is one long task. A `busy` broadcast has ten waiting
     segments, and an `idle` one has none. A `transform` is busy too, and only the rows of nine
-    segments are left of `rows`. The first has taken 0.1 s, or 10 s in `slow-rows`.
+    segments are left of `rows`. The first has taken 0.1 s, or 10 s in `slow-rows`. A `camera`
+    is idle, and needs no encoder.
     """
     owner, kind = description.split(":")
     plan = make_plan(str(number), owner)
@@ -33,7 +34,7 @@ def make_job(number: int, description: str) -> Job:
             now=0,
         )
 
-    planned = PlannedBroadcast(stream="0", renditions=3)
+    planned = PlannedBroadcast(stream="0", renditions=3, part_s=60, is_encoded=kind != "camera")
     has_rows = kind in ("rows", "slow-rows")
     if has_rows:
         planned["rows_lookahead_s"] = 0
@@ -41,7 +42,7 @@ def make_job(number: int, description: str) -> Job:
         planned["transform_lookahead_s"] = 0
 
     broadcast = BroadcastJob(plan, planned, published=None, now=0)
-    for task in tasks if kind != "idle" else []:
+    for task in tasks if kind not in ("idle", "camera") else []:
         segment = Segment(task=task, durations={"video_s": 2, "audio_s": 2}, notes=[])
         if has_rows:
             segment["rows"] = make_task(f"rows-{task['name']}")
@@ -73,6 +74,7 @@ def launch(allocator: Allocator, jobs: list[Job], cores: int, now: float) -> lis
         (4, "a:idle a:idle a:idle a:idle f:file", 0, "ff"),
         (4, "a:idle a:idle a:idle a:idle f:file", 11, "ffff"),
         (4, "a:idle b:idle c:idle d:idle f:file", 0, "f"),
+        (4, "a:camera b:camera c:camera d:camera f:file", 0, "fff"),
         (1, "a:idle f:file", 0, "f"),
         (4, "a:busy", 0, "aaaa"),
         (4, "a:busy b:idle", 0, "aaa"),

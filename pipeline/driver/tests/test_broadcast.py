@@ -42,14 +42,17 @@ def test_the_claim_and_the_requests_do_not_grow_with_the_broadcast() -> None:
 
 def test_after_its_last_segment_it_ends_as_any_job_with_all_renditions() -> None:
     sim = LiveSimulation()
-    sim.broadcast.dropped_renditions = 1
+    sim.broadcast.shedding.dropped = 1
     sim.send_segments(2)
     sim.send_segments(video_s=0)
-    again = [[make_task("live-0")], [make_task("finish")]]
-    sim.outcomes = {"assemble": build_success(stages=again), "finish": sim.outcomes["assemble"]}
+    sim.outcomes["pack"] = build_success(stages=[[make_task("live-0")]])
+    sim.run_until(lambda: sim.started_tasks.count("live-0") == 2)
+    del sim.outcomes["pack"]
+
     assert sim.run_to_end()["state"] == "done"
     assert "live" not in sim.read_result()
-    assert sim.started_tasks == ["live-0", "live-1", "live-2", "assemble", "live-0", "finish"]
+    assert sim.read_result()["archive"]["video"]["segment"] == 3
+    assert sim.started_tasks == ["live-0", "live-1", "live-2", "pack", "live-0", "pack", "assemble"]
     assert sim.dropped_by_task["live-1"] == 1
     assert sim.dropped_by_task["live-0"] == 0
 
@@ -60,7 +63,7 @@ def test_a_new_driver_continues_after_the_claim(has_ended: bool) -> None:
     sim.outcomes["assemble"] = KEEPS_RUNNING
     sim.send_segments(3)
     sim.send_segments(video_s=0 if has_ended else 2)
-    sim.run_until(lambda: len(sim.window) == 4)
+    sim.run_until(lambda: "assemble" in sim.started_tasks if has_ended else len(sim.window) == 4)
     sim.start_driver(generation=6)
     sim.started.clear()
     sim.send_segments(0 if has_ended else 1, has_arrived=False)
@@ -107,6 +110,18 @@ def test_workers_that_fall_behind_drop_renditions_but_never_the_last() -> None:
     assert "its largest 2 renditions" in sim.read_result()["live"]["notes"][0]
     assert "segments skipped" in sim.log_messages
     assert max(sim.dropped_by_task.values()) == 2
+
+
+def test_a_dropped_rendition_returns_and_is_offered_once_the_window_has_it() -> None:
+    sim = LiveSimulation()
+    sim.broadcast.shedding.dropped = sim.broadcast.shedding.hidden = 1
+    while sim.read_result()["live"]["dropped_renditions"] or not sim.window:
+        assert sim.now < 150
+        sim.send_segments()
+        sim.run_for(2)
+
+    assert sim.dropped_by_task["live-0"] == 1
+    assert {sim.dropped_by_task[f"live-{number}"] for number in sim.window} == {0}
 
 
 def test_catching_up_after_a_failure_drops_no_rendition() -> None:
@@ -159,7 +174,16 @@ def test_a_broadcast_without_live_ingest_ends_with_its_recording() -> None:
     assert sim.run_to_end()["state"] == "done"
 
 
-def test_a_damaged_record_fails_the_job_and_not_the_driver() -> None:
-    sim = LiveSimulation()
-    sim.store.objects[keys.segment(JOB, "0")] = b'{"task": 1}'
-    assert sim.run_to_end()["state"] == "failed"
+@pytest.mark.parametrize("record", [b'{"task": 1}', None])
+def test_a_lost_record_ends_neither_the_broadcast_nor_its_rows(record: bytes | None) -> None:
+    sim = LiveSimulation(rows_lookahead_s=0)
+    sim.send_segments(3)
+    for number in "01":
+        del sim.store.objects[keys.segment(JOB, number)]
+    if record:
+        sim.store.objects[keys.segment(JOB, "1")] = record
+    sim.send_segments(video_s=0)
+
+    assert sim.run_to_end()["state"] == "done"
+    assert {"live-2", "rows-2"} <= set(sim.started_tasks)
+    assert sim.read_result()["archive"]["rows"]["segment"] == 4

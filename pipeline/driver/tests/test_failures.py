@@ -11,7 +11,7 @@ from fakes import JOB, OTHER_JOB, MemoryStore
 from simulation import LiveSimulation, Simulation
 from vpdriver import discovery, events, keys
 from vpdriver.blocks import PARTITIONS, TOPIC
-from vpdriver.checkpoint import Checkpoint
+from vpdriver.checkpoint import OFFSETS_KEY, Checkpoint
 from vpdriver.job import Job
 from vpdriver.objects import to_json
 from vpdriver.records import State
@@ -87,7 +87,9 @@ def test_a_broadcast_does_not_wait_for_a_damaged_segment(junk: bytes) -> None:
     sim = LiveSimulation()
     key = keys.segment(JOB, "0")
     sim.store.objects[key] = junk
-    assert key in sim.run_to_end()["reason"]
+    sim.sent_segments = 1
+    sim.send_segments()
+    sim.run_until(lambda: sim.window == range(1, 2))
     assert key in events.offer(0)
 
 
@@ -194,14 +196,6 @@ def make_offsets(offset: int) -> str:
     return json.dumps({TOPIC: dict.fromkeys(range(PARTITIONS), offset)})
 
 
-def make_checkpoint_store() -> MemoryStore:
-    """Batch N ends at offset N. Batch 11 is not committed."""
-    store = MemoryStore({"5/owner.json": b"{}", "5/q/commits/9": b"", "5/q/commits/10": b""})
-    for batch in (9, 10, 11):
-        store.objects[f"5/q/offsets/{batch}"] = f"v1\n{{}}\n{make_offsets(batch)}".encode()
-    return store
-
-
 @pytest.mark.parametrize("junk", [*JUNK, make_offsets(-1).encode()])
 @pytest.mark.parametrize(
     ("damaged", "start"),
@@ -211,27 +205,23 @@ def make_checkpoint_store() -> MemoryStore:
         (["offsets/9", "offsets/10"], "earliest"),
     ],
 )
-def test_a_query_that_fails_twice_starts_anew_after_its_last_intact_batch(
-    damaged: list[str], start: str, junk: bytes
+def test_a_query_starts_anew_after_its_last_intact_batch(
+    damaged: list[str], start: str, junk: bytes, tmp_path: Path
 ) -> None:
-    store = make_checkpoint_store()
-    checkpoint = Checkpoint(store, "5/")
-    store.objects |= {f"5/q/{name}": junk for name in damaged}
-    for now in (1, 2):
-        checkpoint.note_failure("why", now)
-    assert list(store.objects) == ["5/owner.json"]
+    checkpoint = Checkpoint(MemoryStore({OFFSETS_KEY: junk}), tmp_path / "checkpoint")
+    # Batch N ends at offset N, and batch 11 is not committed.
+    files = {
+        f"offsets/{batch}": f"v1\n{{}}\n{make_offsets(batch)}".encode() for batch in (9, 10, 11)
+    }
+    files |= {"commits/9": b"", "commits/10": b""} | dict.fromkeys(damaged, junk)
+    for name, content in files.items():
+        path = checkpoint.directory / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_bytes(content)
+
+    checkpoint.reset()
+    assert not checkpoint.directory.exists()
     assert checkpoint.starting_offsets == start
-    assert events.offer(0) == "checkpoint discarded: 5/q/: why"
-
-
-def test_unrelated_failures_of_the_query_keep_its_checkpoint() -> None:
-    store = make_checkpoint_store()
-    checkpoint = Checkpoint(store, "5/")
-    checkpoint.note_failure("why", 1)
-    checkpoint.note_failure("why", 1000)
-    store.objects["5/q/commits/11"] = b""
-    checkpoint.note_failure("why", 1001)
-    assert "5/q/offsets/9" in store.objects
 
 
 def test_events_are_offered_ten_at_a_time_in_a_form_that_the_probe_can_read() -> None:

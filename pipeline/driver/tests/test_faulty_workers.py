@@ -65,6 +65,20 @@ class Cluster(LiveSimulation):
         return [attempt.worker.address for attempt in self.started if attempt.task == task]
 
 
+def test_the_rows_of_a_broadcast_stay_on_the_worker_that_has_their_function_loaded() -> None:
+    sim = Cluster("abc")
+    sim.has_rows = True
+    sim.add_broadcast(rows_lookahead_s=0)
+    for _ in range(10):
+        sim.send_segments()
+        sim.run_for(2)
+
+    def list_workers(kind: str) -> set[str]:
+        return {worker for n in range(10) for worker in sim.list_workers_of(f"{kind}-{n}")}
+
+    assert len(list_workers("rows")) == 1 < len(list_workers("live"))
+
+
 @pytest.mark.parametrize("state", [*FAILURES, "interrupted"])
 def test_one_faulty_worker_of_two_is_reported_and_gets_no_more_tasks(state: TaskState) -> None:
     sim = Cluster("ab")

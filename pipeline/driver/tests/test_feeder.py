@@ -12,6 +12,7 @@ import pytest
 
 from fakes import BATCH, InstantPool, MemoryStore, make_batch
 from vpdriver import keys
+from vpdriver.batch_records import MAX_CONSECUTIVE_FAILURES
 from vpdriver.errors import Interrupted
 from vpdriver.feeder import (
     FEEDER_THREADS,
@@ -22,7 +23,6 @@ from vpdriver.feeder import (
     compute_job_id,
 )
 from vpdriver.objects import to_json
-from vpdriver.records import MAX_CONSECUTIVE_FAILURES
 
 FIRST_JOB = compute_job_id(BATCH, 0)
 

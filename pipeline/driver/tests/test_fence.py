@@ -1,4 +1,4 @@
-"""Only the highest generation claims jobs, and it inherits the newest checkpoint."""
+"""Only the highest generation claims jobs."""
 
 import pytest
 
@@ -51,44 +51,10 @@ def test_a_result_is_published_although_its_claim_was_deleted_or_the_response_lo
         assert store.get_json(keys.result(JOB))[0]["state"] == "done"
 
 
-def test_a_new_generation_is_seeded_from_the_newest_committed_lower_one() -> None:
-    root = "driver/checkpoints/"
-    store = MemoryStore(
-        {
-            f"{root}3/q/offsets/0": b"3",
-            f"{root}3/q/commits/0": b"3",
-            f"{root}3/q/metadata": b"measure-3",
-        }
-    )
-    for name in (
-        "q/offsets/0",
-        "q/offsets/1",
-        "q/offsets/2",
-        "q/commits/0",
-        "q/commits/1",
-        "q/metadata",
-        "q/sources/0/0",
-    ):
-        store.objects[f"{root}5/{name}"] = name.encode()
-    store.objects[f"{root}6/owner.json"] = b"{}"  # This driver ended before its first batch.
-    fence.take_directory(store, 8, "i-1")
-    fence.seed_directory(store, 8)
-    seeded = store.list_names(f"{root}8/")
-    assert seeded == {
-        "owner.json",
-        "seeded.json",
-        "q/offsets/0",
-        "q/offsets/1",
-        "q/commits/0",
-        "q/commits/1",
-        "q/metadata",
-        "q/sources/0/0",
-    }
-
-    before = dict(store.objects)
-    fence.take_directory(store, 8, "i-1")
-    fence.seed_directory(store, 8)
-    assert store.objects == before, "a restart in the same generation seeds nothing again"
+def test_a_generation_can_restart_but_no_lower_one_can_start() -> None:
+    store = MemoryStore()
+    for generation in (6, 8, 8):
+        fence.take_directory(store, generation, "i-1")
 
     with pytest.raises(Fenced):
         fence.take_directory(store, 7, "i-2")

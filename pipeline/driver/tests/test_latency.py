@@ -103,7 +103,8 @@ def test_a_hung_trace_delays_only_the_final_result(sim: TimedSimulation) -> None
     assert sim.read_result()["state"] == "processing"
 
     sim.run_to_end()
-    assert len(read_attempt_spans(sim, JOB)) == len(sim.started)
+    # The tasks of a running broadcast are traced only if they fail.
+    assert [span["name"] for span in read_attempt_spans(sim, JOB)] == ["assemble"]
 
 
 def test_a_flood_of_new_jobs_leaves_threads_to_a_broadcast(sim: TimedSimulation) -> None:
@@ -246,5 +247,6 @@ def test_every_job_ends_once_whatever_the_order_of_responses(
         assert state == "done" or (state == "cancelled" and job in cancelled_jobs)
         if state == "done":
             spans = read_attempt_spans(sim, job)
-            assert len(spans) == sum(attempt.job_id == job for attempt in sim.started)
+            attempts = [attempt for attempt in sim.started if attempt.job_id == job]
+            assert len(spans) == (1 if job == JOB else len(attempts))
             assert all(span["status"] != "running" for span in spans)

@@ -3,6 +3,7 @@
 from fakes import JOB, build_success
 from simulation import KEEPS_RUNNING, TARGET_S, LiveSimulation
 from vpdriver.rows import MAX_OPEN_SEGMENTS
+from vpdriver.supervisor import LIVE_REPORT_EVERY_S
 from vpdriver.transcoder import build_failure
 
 
@@ -43,7 +44,7 @@ def test_a_new_driver_goes_back_to_the_first_segment_without_rows() -> None:
     sim.start_driver(generation=6)
     sim.started.clear()
     broadcast_for(sim, 3)
-    sim.run_for(2)
+    sim.run_for(LIVE_REPORT_EVERY_S)
     # The blocks of new segments are announced, whereas the driver must poll for the older ones.
     assert sorted(list_rows_tasks(sim)) == [3, 4, 5, 6, 7, 8]
     assert sim.read_result()["live"]["rows"]["end"] >= 8

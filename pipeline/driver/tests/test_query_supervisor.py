@@ -1,13 +1,17 @@
-"""When the intake's query is restarted, and which failures cost its checkpoint or the driver."""
+"""When the intake's query is restarted, where it continues, and which failures end the driver."""
 
 import contextlib
+import json
+import tempfile
 from collections.abc import Iterable
+from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
 
 from fakes import MemoryStore
 from vpdriver import events
+from vpdriver.blocks import PARTITIONS, TOPIC
 from vpdriver.checkpoint import Checkpoint
 from vpdriver.query_supervisor import (
     MAX_QUERY_RESTARTS,
@@ -28,11 +32,21 @@ BAD_OFFSETS = "java.lang.IllegalStateException\n\tat org.apache.spark.sql.kafka0
 class Fixture:
     def __init__(self) -> None:
         self.query = Mock()
-        self.store = MemoryStore({"5/q/commits/1": b""})
+        self.store = MemoryStore()
         self.suspects: list[str] = []
-        checkpoint = Checkpoint(self.store, "5/")
+        self.scratch = tempfile.TemporaryDirectory()
+        self.checkpoint = Checkpoint(self.store, Path(self.scratch.name, "checkpoint"))
         self.fleet = Mock(suspect=self.suspects.append)
-        self.supervisor = QuerySupervisor(self.query, checkpoint, self.fleet)
+        self.supervisor = QuerySupervisor(self.query, self.checkpoint, self.fleet)
+
+    def write_batch(self, batch: int, end: int | str, is_committed: bool) -> None:
+        """Writes Spark's files for a batch that ends at this offset in each partition."""
+        offsets = json.dumps({TOPIC: dict.fromkeys(range(PARTITIONS), end)})
+        files = {"offsets": f"v1\n{{}}\n{offsets}"} | ({"commits": "v1"} if is_committed else {})
+        for kind, text in files.items():
+            path = self.checkpoint.directory / kind / str(batch)
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_text(text)
 
     def run(self, observations: Iterable[Activity | QueryFailed]) -> bool:
         """Runs one query for at most these polls, and returns whether it was cancelled."""
@@ -71,11 +85,18 @@ def test_a_hung_query_is_cancelled(activity: Activity, subject: str, suspects: l
     assert fixture.suspects == suspects
 
 
-def test_a_query_starts_without_the_plan_of_an_unfinished_batch() -> None:
+def test_a_query_and_the_next_driver_continue_after_the_last_intact_commit() -> None:
     fixture = Fixture()
-    fixture.store.objects |= {"5/q/offsets/1": b"", "5/q/offsets/2": b""}
-    fixture.run([])
-    assert fixture.store.list_names("5/q/") == {"commits/1", "offsets/1"}
+    assert fixture.checkpoint.starting_offsets == "earliest"
+    fixture.write_batch(0, 10, is_committed=True)
+    fixture.write_batch(1, "damaged", is_committed=True)
+    fixture.write_batch(2, 30, is_committed=False)
+
+    fixture.run([Activity("noon")])
+    assert not fixture.checkpoint.directory.exists()
+    successor = Checkpoint(fixture.store, fixture.checkpoint.directory)
+    for checkpoint in (fixture.checkpoint, successor):
+        assert set(json.loads(checkpoint.starting_offsets)[TOPIC].values()) == {10}
 
 
 def test_a_repeated_batch_gets_more_time_until_one_has_finished() -> None:
@@ -85,7 +106,6 @@ def test_a_repeated_batch_gets_more_time_until_one_has_finished() -> None:
     assert not fixture.run(hang)
     assert fixture.run(hang * 2)
     assert fixture.run([Activity("noon")] * len(hang))
-    assert fixture.store.objects
 
 
 @pytest.mark.parametrize(
@@ -97,22 +117,20 @@ def test_a_repeated_batch_gets_more_time_until_one_has_finished() -> None:
         ("org.apache.spark.SparkException: Python worker exited", {WORKER}, {WORKER}),
     ],
 )
-def test_failures_of_kafka_or_a_worker_cost_neither_the_checkpoint_nor_the_driver(
+def test_failures_of_kafka_or_a_worker_do_not_end_the_driver(
     trace: str, workers: set[str], suspects: set[str]
 ) -> None:
     fixture = Fixture()
     for _ in range(10 * MAX_QUERY_RESTARTS):
         fixture.run([QueryFailed("why", trace, workers)])
-    assert fixture.store.objects
     assert set(fixture.suspects) == suspects
 
 
-def test_other_failures_discard_the_checkpoint_and_finally_end_the_driver() -> None:
+def test_other_failures_finally_end_the_driver() -> None:
     fixture = Fixture()
     failure = QueryFailed("why", BAD_OFFSETS, workers=set())
     for _ in range(MAX_QUERY_RESTARTS):
         fixture.run([failure])
-    assert not fixture.store.objects
 
     with pytest.raises(RuntimeError, match="too often"):
         fixture.run([failure])

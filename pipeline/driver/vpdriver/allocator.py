@@ -1,14 +1,32 @@
-"""Divides the workers' cores between the jobs. It does no I/O and reads no clock.
+"""Divides the workers' cores between the tasks. It does no I/O and reads no clock.
 
-Live tasks go first, but only within a share: half of the cores for one owner, and all cores but one
-for all owners together. Beyond that they get the cores that no VOD job wants, unless they run a
-transform. The assembly of a recording counts as VOD. So do the rows of a broadcast, although live
-tasks preempt them. Batches get the cores that are left then.
+There are three classes of tasks:
+
+- *Live* tasks make the segments that viewers wait for.
+- *Normal* tasks are those of uploads and exports, and a broadcast's rows, archive and recording.
+- *Batch* tasks are those of a batch's videos.
+
+These rules are complete:
+
+1. Live tasks go first within their *share*: half of the cores for one owner, and all but one for
+   all owners. As much of the share as broadcasts need stays idle between their segments,
+   except for the short tasks that pack their archives.
+2. The other cores go to normal tasks, then to live tasks beyond their share unless they run a
+   transform, then to duplicates of stragglers, and last to batches. Those leave one core to an
+   upload that waits for Kafka.
+3. Owners share a class fairly (scheduler.py). Batches go by age, so that some videos finish early.
+4. Long tasks, such as unchunked videos and captions, together leave one core to the others.
+5. Rows take no core that a live task waits for. Among several broadcasts with rows, slow ones
+   count as long tasks from their second core on, and after each task let the others go first for
+   as long as it has taken.
+6. If a job has lacked a core for 2 s, the newest batch task is preempted. Without one, a live
+   task preempts the newest rows task.
 """
 
-from collections import Counter, defaultdict
+import math
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator
-from itertools import chain, islice, takewhile
+from itertools import chain, islice
 from typing import NamedTuple
 
 from .job import Job, Stage
@@ -24,15 +42,146 @@ class Choice(NamedTuple):
     task: Task
 
 
+class Cores:
+    """Counts how the cores are used. The counts follow the tasks that start meanwhile."""
+
+    def __init__(self, jobs: Collection[Job], total: int, now: float) -> None:
+        self.jobs = jobs
+        self.broadcasts = [job for job in jobs if job.stage is Stage.LIVE]
+        self.total = total
+        self.owner_share = max(1, total // 2)
+        self.now = now
+
+    def count_free(self) -> int:
+        return max(0, self.total - sum(job.busy_cores for job in self.jobs if job.running))
+
+    def count_unused_share(self) -> int:
+        return max(0, max(1, self.total - 1) - self._sum_within_shares(_count_live_cores))
+
+    def count_reserved(self) -> int:
+        def count_needed(job: Job) -> float:
+            return max(job.live_cores, job.estimate_live_cores(self.now))
+
+        return min(self._sum_within_shares(count_needed), self.total - 1)
+
+    def count_idle_reserve(self) -> int:
+        return max(0, self.count_reserved() - self._sum_within_shares(_count_live_cores))
+
+    def count_awaited(self) -> int:
+        """A live task that waits for its blocks counts too, because the intake needs a core."""
+        live_cores = _sum_by_owner(self.broadcasts, _count_live_cores)
+        return sum(
+            job.is_live_task(name) and name not in job.running
+            for job in self.broadcasts
+            if not job.has_transform or live_cores[job.owner] < self.owner_share
+            for name in job.pending
+        )
+
+    def _sum_within_shares(self, count_cores: Callable[[Job], float]) -> int:
+        by_owner = _sum_by_owner(self.broadcasts, count_cores)
+        return math.ceil(sum(min(count, self.owner_share) for count in by_owner.values()))
+
+
+class LongTaskLimit:
+    """Applies rule 4 to these jobs, which share so many cores."""
+
+    def __init__(self, jobs: Collection[Job], cores: int) -> None:
+        self.limits_rows = sum(job.has_rows and job.stage is Stage.LIVE for job in jobs) > 1
+        long_jobs = [job for job in jobs if job.running and self._applies_to(job)]
+        running = sum(job.busy_cores - job.live_cores for job in long_jobs)
+        self.remaining = max(1, cores - 1) - running
+
+    def _applies_to(self, job: Job) -> bool:
+        return job.has_long_tasks and (job.stage is not Stage.LIVE or self.limits_rows)
+
+    def admit(self, job: Job, task: Task) -> bool:
+        """Returns whether the task may start, and counts it if so."""
+        is_broadcast = job.stage is Stage.LIVE
+        if not self._applies_to(job) or (is_broadcast and not job.is_rows_task(task["name"])):
+            return True
+
+        # A broadcast cannot wait for a long upload, so its rows may always have one core.
+        is_entitled = is_broadcast and job.busy_cores == job.live_cores
+        if self.remaining <= 0 and not is_entitled:
+            return False
+        self.remaining -= 1
+        return True
+
+
 class Allocator:
     def __init__(self) -> None:
         self.live_scheduler = Scheduler()
-        self.vod_scheduler = Scheduler()
+        self.normal_scheduler = Scheduler()
         self.starving_since: float | None = None
 
+    def choose(self, jobs: Collection[Job], total_cores: int, now: float) -> Iterator[Choice]:
+        """Yields the tasks that get a core. The caller starts each one before it takes the next."""
+        cores = Cores(jobs, total_cores, now)
+        if not cores.count_free():
+            return
+
+        share = min(cores.count_free(), cores.count_unused_share())
+        yield from islice(self._offer_live(cores, may_exceed_share=False), share)
+
+        yield from islice(_offer_packing(cores), max(0, cores.count_free() - cores.count_awaited()))
+
+        idle_reserve = cores.count_idle_reserve()
+        unreserved = total_cores - cores.count_reserved()
+        files = [job for job in jobs if job.stage is not Stage.LIVE and not job.is_batch]
+        offers = chain(
+            self._offer_normal(files, cores, unreserved),
+            self._offer_live(cores, may_exceed_share=True),
+            _offer_duplicates(files, now),
+        )
+        yield from islice(offers, max(0, cores.count_free() - idle_reserve))
+
+        if any(job.is_batch for job in jobs):
+            is_intake_awaited = any(job.waits_for_blocks for job in files if not job.running)
+            kept_free = idle_reserve + int(is_intake_awaited)
+            offers_of_batches = _offer_batch(jobs, unreserved, now)
+            yield from islice(offers_of_batches, max(0, cores.count_free() - kept_free))
+
+    def _offer_live(self, cores: Cores, may_exceed_share: bool) -> Iterator[Choice]:
+        live_cores = _sum_by_owner(cores.broadcasts, _count_live_cores)
+
+        def offer_tasks(job: Job) -> Iterator[Choice]:
+            is_unlimited = may_exceed_share and not job.has_transform
+            # Playback stalls at a straggler, so its duplicate goes first.
+            for task in (*job.find_stragglers(cores.now), *job.find_runnable()):
+                has_room = is_unlimited or live_cores[job.owner] < cores.owner_share
+                if has_room and job.is_live_task(task["name"]):
+                    live_cores[job.owner] += 1
+                    yield Choice(job, task)
+
+        def build_queue(job: Job) -> Queue[Choice]:
+            # All broadcasts have the same weight, however far they are behind.
+            return Queue(job.live_cores, backlog=0, runnable=offer_tasks(job))
+
+        yield from _share_fairly(self.live_scheduler, cores.broadcasts, build_queue)
+
+    def _offer_normal(self, files: list[Job], cores: Cores, unreserved: int) -> Iterator[Choice]:
+        jobs = [*files, *cores.broadcasts]
+        limit = LongTaskLimit(jobs, unreserved)
+        next_for_rows = _list_next_for_rows(cores.broadcasts, cores.now)
+
+        def may_start(job: Job, task: Task) -> bool:
+            if job.is_rows_task(task["name"]):
+                return job in next_for_rows and cores.count_free() > cores.count_awaited()
+            return not job.is_live_task(task["name"])
+
+        def offer_tasks(job: Job) -> Iterator[Choice]:
+            for task in job.find_runnable():
+                if may_start(job, task) and limit.admit(job, task):
+                    yield Choice(job, task)
+
+        def build_queue(job: Job) -> Queue[Choice]:
+            return Queue(job.busy_cores - job.live_cores, job.backlog, offer_tasks(job))
+
+        yield from _share_fairly(self.normal_scheduler, jobs, build_queue)
+
     def choose_preempted(self, jobs: Collection[Job], cores: int, now: float) -> Choice | None:
-        """Returns a task that must give its core to an upload or a broadcast, if any."""
-        candidates = _list_preemptible(jobs, cores, now) if cores else []
+        """Returns the task that must give up its core by rule 6, if any."""
+        candidates = _list_preemptible(Cores(jobs, cores, now)) if cores else []
         if not candidates:
             self.starving_since = None
             return None
@@ -46,207 +195,74 @@ class Allocator:
         # The task that has started last loses the least work.
         return max(candidates, key=_get_start_time)
 
-    def choose(self, jobs: Collection[Job], cores: int, now: float) -> Iterator[Choice]:
-        """Yields the tasks that get a core. The caller starts each one before it takes the next."""
-        if not _count_free_cores(jobs, cores):
-            return
 
-        live = LiveShare(jobs, cores, now)
-        priority_cores = min(_count_free_cores(jobs, cores), live.count_unused_cores())
-        yield from islice(self._choose_live(live, may_exceed_share=False), priority_cores)
-
-        reserved_cores = live.count_reserved_cores()
-        idle_reserve = live.count_idle_reserve()
-
-        vod_jobs = [job for job in jobs if job.stage is not Stage.LIVE and not job.is_batch]
-        rows_jobs = _list_next_for_rows(live.jobs, now)
-        remaining_cores = max(0, _count_free_cores(jobs, cores) - idle_reserve)
-        by_priority = chain(
-            self._choose_vod([*vod_jobs, *rows_jobs], cores - reserved_cores, live),
-            self._choose_live(live, may_exceed_share=True),
-            (Choice(job, task) for job in vod_jobs for task in job.find_stragglers(now)),
-        )
-        yield from islice(by_priority, remaining_cores)
-
-        if not any(job.is_batch for job in jobs):
-            return
-
-        # An upload that waits for Kafka needs a core, first for the intake and then for itself.
-        is_intake_awaited = any(job.waits_for_blocks for job in vod_jobs if not job.running)
-        intake_reserve = 1 if is_intake_awaited else 0
-        batch_cores = max(0, _count_free_cores(jobs, cores) - idle_reserve - intake_reserve)
-        yield from islice(_choose_batch(jobs, cores - reserved_cores, now), batch_cores)
-
-    def _choose_live(self, live: "LiveShare", may_exceed_share: bool) -> Iterator[Choice]:
-        busy_cores = _sum_by_owner(live.jobs, _count_live_cores)
-
-        def offer_tasks(job: Job) -> Iterator[Choice]:
-            is_unlimited = may_exceed_share and not job.has_transform
-            # Playback stalls at a straggler, so its duplicate goes first.
-            for task in (*job.find_stragglers(live.now), *job.find_runnable()):
-                has_room = is_unlimited or busy_cores[job.owner] < live.cores_per_owner
-                if has_room and job.is_live_task(task["name"]):
-                    busy_cores[job.owner] += 1
-                    yield Choice(job, task)
-
-        def build_queue(job: Job) -> Queue[Choice]:
-            # All live jobs have the same weight, however far they are behind.
-            return Queue(job.live_cores, backlog=0, runnable=offer_tasks(job))
-
-        yield from _schedule(self.live_scheduler, live.jobs, build_queue)
-
-    def _choose_vod(self, jobs: list[Job], cores: int, live: "LiveShare") -> Iterator[Choice]:
-        limit = LongTaskLimit({*jobs, *live.jobs}, cores)
-
-        def offer_tasks(job: Job) -> Iterator[Choice]:
-            choices = limit.offer_tasks(job)
-            if job.stage is not Stage.LIVE:
-                return choices
-            rows = (choice for choice in choices if not job.is_live_task(choice.task["name"]))
-            return takewhile(lambda _: live.count_spare_cores() > 0, rows)
-
-        def build_queue(job: Job) -> Queue[Choice]:
-            return Queue(job.busy_cores - job.live_cores, job.backlog, offer_tasks(job))
-
-        yield from _schedule(self.vod_scheduler, jobs, build_queue)
+def _offer_packing(cores: Cores) -> Iterator[Choice]:
+    for job in cores.broadcasts:
+        tasks = job.find_runnable()
+        yield from (Choice(job, task) for task in tasks if job.find_pack_range(task["name"]))
 
 
-class LiveShare:
-    """The cores on which live jobs go first."""
-
-    def __init__(self, jobs: Collection[Job], cores: int, now: float) -> None:
-        self.all_jobs = jobs
-        self.jobs = [job for job in jobs if job.stage is Stage.LIVE]
-        self.cores = cores
-        self.cores_per_owner = max(1, cores // 2)
-        self.now = now
-
-    def count_unused_cores(self) -> int:
-        share = max(1, self.cores - 1)
-        return max(0, share - self._sum_within_shares(_count_live_cores))
-
-    def count_reserved_cores(self) -> int:
-        def count_needed_cores(job: Job) -> int:
-            return max(job.live_cores, job.estimate_live_cores(self.now))
-
-        return min(self._sum_within_shares(count_needed_cores), self.cores - 1)
-
-    def count_idle_reserve(self) -> int:
-        """Some cores stay idle, because the next segment would otherwise wait for a VOD task."""
-        return max(0, self.count_reserved_cores() - self._sum_within_shares(_count_live_cores))
-
-    def count_spare_cores(self) -> int:
-        """Returns the free cores that no live task waits for, or below 0 how many are lacking.
-
-        A task that waits for its blocks counts as well, because the intake needs a core too.
-        """
-        busy_cores = _sum_by_owner(self.jobs, _count_live_cores)
-        waiting_tasks = sum(
-            job.is_live_task(name) and name not in job.running
-            for job in self.jobs
-            if not job.has_transform or busy_cores[job.owner] < self.cores_per_owner
-            for name in job.pending
-        )
-        return _count_free_cores(self.all_jobs, self.cores) - waiting_tasks
-
-    def _sum_within_shares(self, count_cores: Callable[[Job], int]) -> int:
-        by_owner = _sum_by_owner(self.jobs, count_cores)
-        return sum(min(count, self.cores_per_owner) for count in by_owner.values())
-
-
-class LongTaskLimit:
-    """Makes long unchunked videos and captions leave one core to the other jobs.
-
-    Slow rows do so too, but only beside another broadcast with rows, because it adds to their lag.
-    """
-
-    def __init__(self, jobs: Collection[Job], cores: int) -> None:
-        self.limits_rows = sum(job.has_rows and job.stage is Stage.LIVE for job in jobs) > 1
-        long_jobs = [job for job in jobs if job.running and self._applies_to(job)]
-        running = sum(job.busy_cores - job.live_cores for job in long_jobs)
-        self.remaining = max(1, cores - 1) - running
-
-    def _applies_to(self, job: Job) -> bool:
-        return job.has_long_tasks and (job.stage is not Stage.LIVE or self.limits_rows)
-
-    def offer_tasks(self, job: Job) -> Iterator[Choice]:
-        for task in job.find_runnable():
-            if self._applies_to(job) and not job.is_live_task(task["name"]):
-                # A broadcast cannot wait for a long upload, so its rows may always have one core.
-                is_entitled = job.stage is Stage.LIVE and job.busy_cores == job.live_cores
-                if self.remaining <= 0 and not is_entitled:
-                    continue
-                self.remaining -= 1
-            yield Choice(job, task)
-
-
-def _choose_batch(jobs: Collection[Job], cores: int, now: float) -> Iterator[Choice]:
-    """Serves the oldest job first, because with fair shares all of them would finish late."""
+def _offer_batch(jobs: Collection[Job], unreserved: int, now: float) -> Iterator[Choice]:
     batch_jobs = [job for job in jobs if job.is_batch]
-    limit = LongTaskLimit(jobs, cores)
+    limit = LongTaskLimit(jobs, unreserved)
     for job in batch_jobs:
-        yield from limit.offer_tasks(job)
-    for job in batch_jobs:
-        yield from (Choice(job, task) for task in job.find_stragglers(now))
+        yield from (Choice(job, task) for task in job.find_runnable() if limit.admit(job, task))
+    yield from _offer_duplicates(batch_jobs, now)
+
+
+def _offer_duplicates(jobs: list[Job], now: float) -> Iterator[Choice]:
+    return (Choice(job, task) for job in jobs for task in job.find_stragglers(now))
 
 
 def _list_next_for_rows(broadcasts: list[Job], now: float) -> list[Job]:
     """Slow rows wait for the others, which would fall behind too if they took turns by task."""
 
     def has_runnable_rows(job: Job) -> bool:
-        return any(not job.is_live_task(task["name"]) for task in job.find_runnable())
+        return any(job.is_rows_task(task["name"]) for task in job.find_runnable())
 
     waiting = list(filter(has_runnable_rows, broadcasts))
     return [job for job in waiting if not job.defers_rows(now)] or waiting
 
 
-def _list_preemptible(jobs: Collection[Job], cores: int, now: float) -> list[Choice]:
-    """Lists the tasks that are in somebody's way: those of batches, or else those for rows."""
+def _list_preemptible(cores: Cores) -> list[Choice]:
+    running = [
+        Choice(job, job.pending[name])
+        for job in cores.jobs
+        for name in job.running
+        if not job.is_halted
+    ]
+    if batch_tasks := [choice for choice in running if choice.job.is_batch]:
+        return batch_tasks if _is_any_starving(cores) else []
 
-    def list_running(jobs: list[Job]) -> list[Choice]:
-        return [
-            Choice(job, job.pending[name])
-            for job in jobs
-            for name in job.running
-            if not job.is_halted and not job.is_live_task(name)
-        ]
-
-    if batch_tasks := list_running([job for job in jobs if job.is_batch]):
-        return batch_tasks if _is_any_starving(jobs, cores, now) else []
-
-    live = LiveShare(jobs, cores, now)
-    is_live_starving = not _count_free_cores(jobs, cores) and live.count_spare_cores() < 0
-    return list_running(live.jobs) if is_live_starving else []
+    rows_tasks = [choice for choice in running if choice.job.is_rows_task(choice.task["name"])]
+    return rows_tasks if not cores.count_free() and cores.count_awaited() else []
 
 
-def _is_any_starving(jobs: Collection[Job], cores: int, now: float) -> bool:
+def _is_any_starving(cores: Cores) -> bool:
     """Whether broadcasts lack their reserve, or a job without a core would get that of a batch."""
-    live = LiveShare(jobs, cores, now)
-    free_cores = _count_free_cores(jobs, cores)
-    idle_reserve = live.count_idle_reserve()
-    if free_cores > idle_reserve:
-        return False
-    if free_cores < idle_reserve:
-        return True
+    free_cores = cores.count_free()
+    idle_reserve = cores.count_idle_reserve()
+    if free_cores != idle_reserve:
+        return free_cores < idle_reserve
 
-    urgent_jobs = [job for job in jobs if not job.is_batch]
+    urgent_jobs = [job for job in cores.jobs if not job.is_batch]
     idle_jobs = [job for job in urgent_jobs if not job.running]
-    if free_cores:
-        # These cores are reserved, so broadcasts can use them and uploads cannot.
-        idle_jobs = [job for job in idle_jobs if job.stage is not Stage.LIVE]
-    limit = LongTaskLimit(urgent_jobs, cores - live.count_reserved_cores())
-    return any(job.waits_for_blocks or any(limit.offer_tasks(job)) for job in idle_jobs)
+    limit = LongTaskLimit(urgent_jobs, cores.total - cores.count_reserved())
 
+    def lacks_core(job: Job) -> bool:
+        # Free cores are reserved, so live tasks and their intake can use them, and others cannot.
+        if free_cores and job.stage is Stage.LIVE:
+            return any(not job.is_live_task(task["name"]) for task in job.find_runnable())
+        return job.waits_for_blocks or any(limit.admit(job, task) for task in job.find_runnable())
 
-def _count_free_cores(jobs: Collection[Job], cores: int) -> int:
-    return max(0, cores - sum(job.busy_cores for job in jobs if job.running))
+    return any(map(lacks_core, idle_jobs))
 
 
 def _get_start_time(choice: Choice) -> float:
     return choice.job.running[choice.task["name"]][0].started_at
 
 
-def _schedule(
+def _share_fairly(
     scheduler: Scheduler, jobs: list[Job], build_queue: Callable[[Job], Queue[Choice]]
 ) -> Iterator[Choice]:
     queues: dict[str, dict[str, Queue[Choice]]] = defaultdict(dict)
@@ -259,8 +275,8 @@ def _count_live_cores(job: Job) -> int:
     return job.live_cores
 
 
-def _sum_by_owner(jobs: list[Job], count_cores: Callable[[Job], int]) -> Counter[str]:
-    sums: Counter[str] = Counter()
+def _sum_by_owner(jobs: list[Job], count_cores: Callable[[Job], float]) -> dict[str, float]:
+    sums: dict[str, float] = defaultdict(float)
     for job in jobs:
         sums[job.owner] += count_cores(job)
     return sums

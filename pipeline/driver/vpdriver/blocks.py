@@ -99,5 +99,4 @@ def parse_stored(value: object) -> Block | None:
 
 
 def _is_open(store: Store, job_id: str) -> bool:
-    # Workers may list these keys, but not read them.
-    return bool(store.list_names(keys.open(job_id))) and not store.list_names(keys.closed(job_id))
+    return store.exists(keys.open(job_id)) and not store.exists(keys.closed(job_id))

@@ -1,46 +1,55 @@
 """The live stage of a broadcast's job (docs/internals/live.md). It does no I/O and reads no clock.
 
-live ──the final segment and all rows are done──> assemble ──> as in job.py
+live ──the final segment and all rows are archived──> assemble ──> as in job.py
 """
 
 import math
 from collections import deque
 from collections.abc import Iterable
 
+from . import stalls
+from .archiver import EMPTY_ARCHIVE, MAX_REPAIR_ROUNDS, Archiver
 from .job import Job, Stage
 from .lookahead import Lookahead, is_final
 from .records import (
     ASSEMBLE_TASK,
+    PACK_TASK,
+    ArchiveEnds,
     Durations,
     JobResult,
     Live,
     Outcome,
+    PackRange,
     Plan,
     PlannedBroadcast,
+    RowsProgress,
     Segment,
     Task,
     TaskState,
 )
-from .rows import LiveRows
+from .rows import LiveRows, compute_end_s
+from .shedding import Shedding
 from .stalls import Stall
 
 # A media playlist is a sliding window. A player that has paused for longer jumps to the live edge.
 WINDOW_SEGMENTS = 30
 
-# The largest rendition is dropped if the delay exceeds BEHIND_S after BEHIND_TASKS tasks in a row,
-# and has grown meanwhile. After an outage the delay is high too, but then it shrinks.
-BEHIND_S = 8.0
-BEHIND_TASKS = 5
 # Above this delay the playlist skips to the newest segment.
 MAX_DELAY_S = 30.0
 
 # A broadcast asks for more cores than its tasks use, so that it can catch up after an outage.
 CORE_HEADROOM = 1.5
+# Broadcasts without an encoder share cores. Each needs at least this much for Kafka's intake.
+MIN_SHARED_CORES = 0.05
 USUAL_SEGMENT_S = 2.0
 # After this long without a segment, no core is kept free for the next one.
 PAUSED_AFTER_S = 5 * USUAL_SEGMENT_S
 # Normally live ingest ends a broadcast. After this long without a segment, it must be gone.
 ABANDONED_AFTER_S = 1800.0
+# Tasks that cannot be left out are tried again this long after they were given up.
+HELD_FOR_S = 600.0
+# What is older than this should be final.
+MAX_ARCHIVE_LAG_S = 600.0
 
 MAX_NOTE_LENGTH = 500
 DROPPED_NOTE = (
@@ -59,42 +68,56 @@ class BroadcastJob(Job):
     retry_patience_s = USUAL_SEGMENT_S
 
     def __init__(
-        self, plan: Plan, planned: PlannedBroadcast, published: Live | None, now: float
+        self,
+        plan: Plan,
+        planned: PlannedBroadcast,
+        published: Live | None,
+        now: float,
+        archive: ArchiveEnds = EMPTY_ARCHIVE,
     ) -> None:
-        """`published` is the window in the previous driver's claim, after which this continues."""
+        """It continues after the window in the previous driver's claim, or else after `archive`."""
         super().__init__(plan, now)
-        published = published or Live(first=0, segments=[], dropped_renditions=0, notes=[])
-        self.renditions = planned["renditions"]
-        self.dropped_renditions = published["dropped_renditions"]
+        published = published or _build_window_after(archive)
+        self.planned = planned
+        self.shedding = Shedding(planned["renditions"], published["dropped_renditions"], now)
+        self.archiver = Archiver(planned["part_s"], archive)
+        self.is_abandoned = False
+        # These tasks were given up, but the only copy of the video needs them.
+        self.held_tasks: list[Task] = []
+        self.hold: Stall | None = None
+        self.held_since = math.inf
 
         # A segment is read from S3, waits in `unpublished` under its number until it and all before
         # it are transcoded, and then enters the window. `window_end` is exclusive.
         self.window: deque[Durations] = deque(published["segments"], WINDOW_SEGMENTS)
         self.window_end = _compute_window_end(published)
+        self.window_end_s = published.get("end_s", 0)
         self.unpublished: dict[int, Segment] = {}
         self.next_segment_number = self.window_end
         self.newest_segment: Segment | None = None
 
         transform_lookahead_s = planned.get("transform_lookahead_s")
         self.has_transform = transform_lookahead_s is not None
-        self.lookahead = Lookahead(transform_lookahead_s or 0)
+        self.lookahead = Lookahead(
+            transform_lookahead_s or 0, planned.get("transform_lookahead_frames", 0)
+        )
 
         rows_lookahead_s = planned.get("rows_lookahead_s")
         self.has_rows = rows_lookahead_s is not None
         self.rows: LiveRows | None = None
         if rows_lookahead_s is not None:
-            self.rows = LiveRows(rows_lookahead_s, published.get("rows"))
+            lookahead = Lookahead(rows_lookahead_s, planned.get("rows_lookahead_frames", 0))
+            self.rows = LiveRows(lookahead, published.get("rows"))
         # This says why a function has last failed.
         self.function_note: str | None = None
 
         self.video_done_at = now
         self.rows_done_at: float | None = None
-        self.recent_delays_s: deque[float] = deque(maxlen=BEHIND_TASKS)
         self._begin_stage(Stage.LIVE, [])
 
     @property
     def expects_segments(self) -> bool:
-        if self.stage is not Stage.LIVE:
+        if self.stage is not Stage.LIVE or self.is_abandoned:
             return False
         if self.newest_segment:
             return not is_final(self.newest_segment["durations"])
@@ -103,7 +126,8 @@ class BroadcastJob(Job):
     def add_segment(self, segment: Segment) -> None:
         """Adds the segment whose number is `next_segment_number`."""
         number = self.next_segment_number
-        self._add_tasks(self.lookahead.add(segment, segment["task"]))
+        if self.planned["renditions"]:
+            self._add_tasks(self.lookahead.add(segment, segment["task"]))
         self.unpublished[number] = segment
         self.newest_segment = segment
         self.next_segment_number += 1
@@ -112,6 +136,11 @@ class BroadcastJob(Job):
             self.rows.note_arrival(segment)
         if self.lagging_segment_number == number:
             self.add_segment_for_rows(segment)
+        self._advance()
+
+    def skip_lost_segment(self) -> None:
+        """Goes past `next_segment_number`, whose record is lost. `pack` fills the gap."""
+        self.next_segment_number += 1
 
     @property
     def lagging_segment_number(self) -> int | None:
@@ -119,8 +148,8 @@ class BroadcastJob(Job):
         number = self.rows.wanted_number if self.rows and self.stage is Stage.LIVE else None
         return number if number is not None and number < self.next_segment_number else None
 
-    def add_segment_for_rows(self, segment: Segment) -> None:
-        """Adds the segment whose number is `lagging_segment_number`."""
+    def add_segment_for_rows(self, segment: Segment | None) -> None:
+        """Adds the segment whose number is `lagging_segment_number`, or None if that is lost."""
         assert self.rows
         self._add_tasks(self.rows.add_segment(segment))
         self._advance()
@@ -129,13 +158,18 @@ class BroadcastJob(Job):
         self.pending.update((task["name"], task) for task in tasks)
 
     def is_live_task(self, task_name: str) -> bool:
-        is_for_rows = self.rows is not None and task_name in self.rows.unfinished
-        return self.stage is Stage.LIVE and not is_for_rows
+        is_for_archive = task_name in self.archiver.unfinished
+        return self.stage is Stage.LIVE and not self.is_rows_task(task_name) and not is_for_archive
+
+    def is_rows_task(self, task_name: str) -> bool:
+        return self.rows is not None and task_name in self.rows.unfinished
+
+    def calls_function(self, task_name: str) -> bool:
+        return self.is_rows_task(task_name) or (self.has_transform and self.is_live_task(task_name))
 
     def skip_if_delayed(self) -> list[str]:
         """Skips to the newest segment if the delay is too long, and names the skipped tasks."""
-        # The first task also writes the initialization segments, so it cannot be skipped.
-        if _sum_video_s(self.unpublished.values()) <= MAX_DELAY_S or 0 in self.unpublished:
+        if self._measure_delay_s(self.unpublished.values()) <= MAX_DELAY_S:
             return []
 
         skipped = []
@@ -143,17 +177,34 @@ class BroadcastJob(Job):
             task_name = self.unpublished.pop(number)["task"]["name"]
             self.pending.pop(task_name, None)
             self.lookahead.held.pop(task_name, None)
-            self._forget_failures(task_name)
+            self._forget_task(task_name)
             skipped.append(task_name)
         self._advance()
         return skipped
 
+    def _measure_delay_s(self, segments: Iterable[Segment]) -> float:
+        """All segments of a long GOP arrive at once, and share their blocks. That is no delay."""
+        newest_blocks = self.newest_segment["task"]["blocks"] if self.newest_segment else []
+        earlier_s = 0.0
+        newest_s = 0.0
+        for segment in segments:
+            if newest_blocks and segment["task"]["blocks"] == newest_blocks:
+                newest_s += segment["durations"]["video_s"]
+            else:
+                earlier_s += segment["durations"]["video_s"]
+        return earlier_s + min(newest_s, USUAL_SEGMENT_S)
+
     def end_if_abandoned(self, now: float) -> None:
         is_idle = not self.pending and now - self.no_progress_since > ABANDONED_AFTER_S
         if self.expects_segments and is_idle:
-            self._begin_stage(Stage.ASSEMBLE, [ASSEMBLE_TASK])
+            self.is_abandoned = True
+            self._add_tasks(self.lookahead.release_all())
+            self._add_tasks(self.rows.lookahead.release_all() if self.rows else [])
 
-    def _is_paused(self, now: float) -> bool:
+    def is_on_air(self, now: float) -> bool:
+        return self.stage is Stage.LIVE and now - self.no_progress_since <= PAUSED_AFTER_S
+
+    def is_paused(self, now: float) -> bool:
         has_live_tasks = any(map(self.is_live_task, self.pending))
         return not has_live_tasks and now - self.video_done_at > PAUSED_AFTER_S
 
@@ -162,14 +213,10 @@ class BroadcastJob(Job):
         return task_name in self.pending or task_name in self.lookahead.held
 
     def _advance(self) -> None:
-        if self.stage is not Stage.LIVE:
+        if self.stage is Stage.LIVE:
+            self._slide_window()
+        elif not self.held_tasks:
             super()._advance()
-            return
-
-        self._slide_window()
-        lacks_rows = self.rows is not None and self.rows.end < self.next_segment_number
-        if not self.unpublished and not self.expects_segments and not lacks_rows:
-            self._begin_stage(Stage.ASSEMBLE, [ASSEMBLE_TASK])
 
     def _slide_window(self) -> None:
         for number, segment in list(self.unpublished.items()):
@@ -180,54 +227,153 @@ class BroadcastJob(Job):
                 self.window.clear()
             self.window.append(segment["durations"])
             self.window_end = number + 1
+            self.window_end_s = compute_end_s(segment)
+            self.shedding.note_window(self.window_end - len(self.window))
             del self.unpublished[number]
 
     def apply_outcome(self, task_name: str, outcome: Outcome, now: float) -> None:
+        if task_name in self.archiver.unfinished and outcome["state"] == "done":
+            self._apply_archive_outcome(task_name, outcome, now)
+            return
+
         is_live_task = self.is_live_task(task_name)
         super().apply_outcome(task_name, outcome, now)
         if self.stage is not Stage.LIVE or outcome["state"] != "done":
             return
 
+        self._forget_task(task_name)
         if reason := outcome.get("reason"):
             consequence = "Its frames are black." if is_live_task else "Its rows have a gap."
             self.function_note = f"{reason[:MAX_NOTE_LENGTH]} {consequence}"
         if is_live_task:
             self.video_done_at = now
-            self._drop_rendition_if_behind()
+            # Transcoded segments that wait for an earlier one do not count, because fewer
+            # renditions would not publish them sooner.
+            delay_s = self._measure_delay_s(filter(self._is_pending, self.unpublished.values()))
+            self.shedding.note_delay(delay_s, self.next_segment_number, now)
         else:
             self.rows_done_at = now
+            if not self.planned["renditions"]:
+                self.video_done_at = now
 
     def _note_done(self, task: Task, spent_s: float) -> None:
-        if self.rows and task["name"] in self.rows.unfinished:
+        if self.rows and self.is_rows_task(task["name"]):
             self.rows.complete(task, spent_s)
         else:
             super()._note_done(task, spent_s)
 
-    def _drop_rendition_if_behind(self) -> None:
-        # Transcoded segments that wait for an earlier one do not count, because fewer renditions
-        # would not publish them sooner.
-        delays_s = self.recent_delays_s
-        delays_s.append(_sum_video_s(filter(self._is_pending, self.unpublished.values())))
+    def _forget_task(self, task_name: str) -> None:
+        self._forget_failures(task_name)
+        self.attempt_counts.pop(task_name, None)
+        self.duplicated.discard(task_name)
 
-        is_behind = len(delays_s) == BEHIND_TASKS and min(delays_s) > BEHIND_S
-        is_getting_worse = delays_s[-1] > delays_s[0]
-        has_smaller_rendition = self.dropped_renditions + 1 < self.renditions
-        if is_behind and is_getting_worse and has_smaller_rendition:
-            self.dropped_renditions += 1
-            delays_s.clear()
+    # The archive
+
+    def note_claim_written(self, claim: JobResult) -> None:
+        """Packing begins only here, because it deletes what an older claim would need."""
+        live = claim.get("live")
+        is_current = claim.get("archive") == self.archiver.ends
+        if self.stage is not Stage.LIVE or not live or not is_current:
+            return
+
+        is_published = live == self._describe_window()
+        has_ended = is_published and not self.unpublished and not self.expects_segments
+        video_end = self.next_segment_number if has_ended else _compute_window_end(live)
+        tasks = self.archiver.begin_if_due("video", video_end, live.get("end_s", 0), has_ended)
+
+        rows = live.get("rows")
+        is_drained = has_ended and (not rows or rows["end"] >= self.next_segment_number)
+        if rows:
+            # The rows follow the video, whose `pack` has replaced any lost records.
+            video = self.archiver.ends["video"]
+            rows_end = min(rows["end"], video["segment"])
+            rows_end_s = min(rows["end_s"], video["time_s"])
+            tasks += self.archiver.begin_if_due("rows", rows_end, rows_end_s, is_drained)
+
+        self._add_archive_tasks(tasks)
+        if is_drained and not self.archiver.range:
+            self._begin_stage(Stage.ASSEMBLE, [ASSEMBLE_TASK])
+
+    def _add_archive_tasks(self, tasks: list[Task]) -> None:
+        """They go before the rows, of which a slow function has many waiting."""
+        self.pending = {task["name"]: task for task in tasks} | self.pending
+
+    def has_archived(self, unix_ms: int) -> bool:
+        """That includes the following segment, which has the end of the audio."""
+        segment_s = self.window[-1]["video_s"] if self.window else USUAL_SEGMENT_S
+        needed_unix_ms = unix_ms + 1000 * segment_s
+        end = self.archiver.ends["video"]
+        is_complete = not self.expects_segments and end["segment"] >= self.next_segment_number
+        return is_complete or self.stage is not Stage.LIVE or end["unix_ms"] > needed_unix_ms
+
+    def find_pack_range(self, task_name: str) -> PackRange | None:
+        return self.archiver.describe_range() if task_name == PACK_TASK["name"] else None
+
+    def _apply_archive_outcome(self, task_name: str, outcome: Outcome, now: float) -> None:
+        del self.pending[task_name]
+        self._forget_task(task_name)
+        self.note_progress(now)
+
+        next_tasks = self.archiver.complete(task_name, outcome)
+        if self.archiver.repair_rounds >= MAX_REPAIR_ROUNDS:
+            self.archiver.repair_rounds = 0
+            self._hold(next_tasks, "its segments are damaged again after each repair")
+        else:
+            self._add_archive_tasks(next_tasks)
+
+        if not self.archiver.range:
+            self.hold = None
+            self._forget_old_blocks()
+
+    def _forget_old_blocks(self) -> None:
+        """The numbers of blocks ascend. If a task needs an old one after all, a poll finds it."""
+        held = [
+            *self.lookahead.held.values(),
+            *(self.rows.lookahead.held.values() if self.rows else ()),
+        ]
+        tasks = [*self.pending.values(), *(entry.task for entry in held)]
+        tasks += [self.newest_segment["task"]] if self.newest_segment else []
+        oldest_needed = min((block for task in tasks for block in task["blocks"]), default=0)
+        self.arrived_blocks = {block for block in self.arrived_blocks if block >= oldest_needed}
+
+    # Failures
 
     def give_up_task(self, task_name: str, state: TaskState, reason: str | None) -> None:
-        """Keeps one bad segment from failing the entire recording.
+        """No failure ends a broadcast, because nobody can send its video again.
 
-        Instead of being given up, its task runs without input and leaves the segment empty, or a
-        gap in the rows.
+        A segment's task runs without input, and leaves the segment empty or a gap in the rows. Any
+        other task is held.
         """
         task = self.pending[task_name]
-        if task["blocks"] or self.stage is Stage.LIVE:
+        self._forget_failures(task_name)
+        is_for_archive = self.stage is not Stage.LIVE or task_name in self.archiver.unfinished
+        if task["blocks"] or not is_for_archive:
             self.pending[task_name] = {**task, "blocks": []}
-            self._forget_failures(task_name)
         else:
-            super().give_up_task(task_name, state, reason)
+            self._hold([self.pending.pop(task_name)], reason or state)
+
+    def _hold(self, tasks: list[Task], cause: str) -> None:
+        self.held_tasks += tasks
+        self.hold = stalls.describe_held(cause[:MAX_NOTE_LENGTH])
+        self.consecutive_failures = 0
+
+    def resume_if_due(self, is_requested: bool, now: float) -> None:
+        """Tries the held tasks again. Their alarm stays until the part or the job is done."""
+        self.held_since = min(self.held_since, now)
+        if is_requested or now - self.held_since >= HELD_FOR_S:
+            self._add_archive_tasks(self.held_tasks)
+            self.held_tasks = []
+            self.held_since = math.inf
+
+    @property
+    def alarm(self) -> Stall | None:
+        is_quota_low = self.newest_segment and self.newest_segment.get("is_quota_low")
+        archived_s = self.archiver.ends["rows" if self.rows else "video"]["time_s"]
+        if self.hold:
+            return self.hold
+        if self.window_end_s - archived_s > MAX_ARCHIVE_LAG_S:
+            return stalls.ARCHIVE_LAGS
+        return stalls.QUOTA_LOW if is_quota_low else None
 
     def give_up_blocks(self, numbers: set[int]) -> None:
         self.arrived_blocks |= numbers
@@ -244,26 +390,27 @@ class BroadcastJob(Job):
             return False
         return now < self.rows_done_at + self.rows.latest_spent_s
 
-    @property
-    def renditions_to_drop(self) -> int:
-        return self.dropped_renditions if self.stage is Stage.LIVE else 0
+    def count_dropped_renditions(self, task_name: str) -> int:
+        return self.shedding.dropped if self.is_live_task(task_name) else 0
 
-    def estimate_live_cores(self, now: float) -> int:
-        if self.stage is not Stage.LIVE or self._is_paused(now):
+    def estimate_live_cores(self, now: float) -> float:
+        if self.stage is not Stage.LIVE or self.is_paused(now):
             return 0
+        is_encoded = self.planned.get("is_encoded", True)
         segment = self.newest_segment
-        if not segment or is_final(segment["durations"]):
-            return 1
+        if not segment or is_final(segment["durations"]) or not self.planned["renditions"]:
+            return 1 if is_encoded else MIN_SHARED_CORES
 
         # A short segment before a pause costs about as much as a usual one.
         duration_s = max(segment["durations"]["video_s"], USUAL_SEGMENT_S)
         needed_cores = CORE_HEADROOM * self.estimate_cost_s(segment["task"]) / duration_s
         # More segments than this never wait, because the playlist skips them.
         usable_cores = MAX_DELAY_S / duration_s
-        return max(1, math.ceil(min(needed_cores, usable_cores)))
+        cores = min(needed_cores, usable_cores)
+        return max(1, math.ceil(cores)) if is_encoded else max(MIN_SHARED_CORES, cores)
 
     def estimate_cost_s(self, task: Task) -> float:
-        if self.rows and task["name"] in self.rows.unfinished:
+        if self.rows and self.is_rows_task(task["name"]):
             return self.rows.estimate_cost_s(task)
         return super().estimate_cost_s(task)
 
@@ -284,32 +431,47 @@ class BroadcastJob(Job):
     def has_urgent_update(self, claim: JobResult) -> bool:
         published = claim.get("live")
         has_new_segments = not published or _compute_window_end(published) != self.window_end
-        return has_new_segments or super().has_urgent_update(claim)
+        has_new_part = claim.get("archive") != self.archiver.ends
+        return has_new_segments or has_new_part or super().has_urgent_update(claim)
 
     def to_claim(self, generation: int, stall: Stall | None) -> JobResult:
+        claim = super().to_claim(generation, self.hold or stall)
+        claim["live"] = self._describe_window()
+        claim["archive"] = self.archiver.ends
+        return claim
+
+    def _describe_window(self) -> Live:
+        hidden = self.shedding.hidden
         notes = list(self.newest_segment["notes"]) if self.newest_segment else []
-        if self.dropped_renditions == 1:
-            notes.append(DROPPED_NOTE.format("rendition"))
-        elif self.dropped_renditions > 1:
-            notes.append(DROPPED_NOTE.format(f"{self.dropped_renditions} renditions"))
+        if hidden:
+            notes.append(
+                DROPPED_NOTE.format("rendition" if hidden == 1 else f"{hidden} renditions")
+            )
         if self.function_note:
             notes.append(self.function_note)
 
-        claim = super().to_claim(generation, stall)
         live = Live(
             first=self.window_end - len(self.window),
+            end_s=self.window_end_s,
             segments=list(self.window),
-            dropped_renditions=self.dropped_renditions,
+            dropped_renditions=hidden,
             notes=notes,
         )
         if self.rows:
             live["rows"] = self.rows.to_progress()
-        claim["live"] = live
-        return claim
+        return live
 
 
-def _sum_video_s(segments: Iterable[Segment]) -> float:
-    return sum(segment["durations"]["video_s"] for segment in segments)
+def _build_window_after(archive: ArchiveEnds) -> Live:
+    rows = RowsProgress(end=archive["rows"]["segment"], end_s=archive["rows"]["time_s"], lag_s=0)
+    return Live(
+        first=archive["video"]["segment"],
+        end_s=archive["video"]["time_s"],
+        segments=[],
+        dropped_renditions=0,
+        notes=[],
+        rows=rows,
+    )
 
 
 def _compute_window_end(window: Live) -> int:

@@ -9,14 +9,26 @@ import threading
 from collections import deque
 
 from . import keys, stalls, validation
+from .archiver import START
 from .broadcast import BroadcastJob
 from .ending import CANCELLED, Ending, find_early_result
 from .errors import Damaged, Interrupted
 from .event_loop import REQUEST_THREADS, EventLoop, in_thread
+from .export import ExportJob
 from .feeder import find_batch_ids
 from .job import Job, build_claim
 from .objects import Store
-from .records import ASSEMBLE_TASK, UNCHUNKED_TASK, JobResult, Plan, Tasks
+from .records import (
+    ASSEMBLE_TASK,
+    UNCHUNKED_TASK,
+    ArchiveEnds,
+    ArchivePart,
+    ArchivePosition,
+    JobResult,
+    Plan,
+    Series,
+    Tasks,
+)
 from .registry import OVERDUE_POLL_EVERY_S, POLL_EVERY_S, Entry, Registry
 from .upload import UploadJob
 
@@ -97,7 +109,7 @@ class Discovery:
         """
         entries = self.registry.entries
         jobs = self.registry.active_jobs
-        is_working = any(job.running for job in jobs.values())
+        is_working = any(job.running or job.is_on_air(self.loop.now) for job in jobs.values())
         has_batch = any(job.is_batch for job in jobs.values())
         return not entries or (is_working and not has_batch and entries.keys() <= jobs.keys())
 
@@ -168,6 +180,7 @@ class Discovery:
         if claim:
             entry.failed_attempts = claim.get("failed_attempts", [])
             entry.cpu_s = max(entry.cpu_s, claim.get("cpu_s") or 0)
+            entry.archive = claim.get("archive")
         elif entry.is_over:
             # Its final result is damaged, or the job was deleted and submitted again.
             entry = Entry(now)
@@ -205,7 +218,13 @@ class Discovery:
 
         if "renditions" in plan["input"]:
             window = claim.get("live") if claim else None
-            return BroadcastJob(plan, plan["input"], window, self.loop.now)
+            archive = (claim.get("archive") if claim else None) or ArchiveEnds(
+                video=await self._find_archive_end(job_id, "video"),
+                rows=await self._find_archive_end(job_id, "rows"),
+            )
+            return BroadcastJob(plan, plan["input"], window, self.loop.now, archive)
+        if "to_unix_ms" in plan["input"]:
+            return ExportJob(plan, plan["input"], self.loop.now)
 
         tasks = await self._read_tasks(job_id)
         done = await in_thread(self.store.list_names, keys.report(job_id, ""))
@@ -216,6 +235,15 @@ class Discovery:
         if tasks["assemble"]["name"] in done:
             job.early_result = find_early_result(claim)
         return job
+
+    async def _find_archive_end(self, job_id: str, series: Series) -> ArchivePosition:
+        """A broadcast that has lost its claim has lost its first segments too."""
+        names = await in_thread(self.store.list_names, keys.archive_part(job_id, series, ""))
+        for name in sorted(names, reverse=True):
+            key = keys.archive_part(job_id, series, name)
+            if part := await in_thread(validation.read_or_discard, self.store, key, ArchivePart):
+                return part["end"]
+        return START
 
     async def _read_tasks(self, job_id: str) -> Tasks:
         key = keys.tasks(job_id)

@@ -36,6 +36,8 @@ MIN_SLOW_S = 2.0
 MIN_OVERDUE_S = 60.0
 # A worker ends an attempt that hangs sooner than this, so one that still runs is advancing.
 ADVANCING_AFTER_S = 45.0
+# A worker keeps a function's idle process this long (pipeline/transcode/src/runner.rs).
+KEPT_PROCESS_S = 60.0
 
 
 @dataclass(frozen=True)
@@ -183,7 +185,10 @@ class Dispatcher:
         failed_on = [failure.address for failure in failures]
         running_on = [twin.worker.address for twin in job.running.get(name, ())]
         is_isolated = retries.plan_isolation_s(failures) > 0
-        worker = self.fleet.take_core(failed_on + running_on, is_isolated, now)
+        loaded_on = _list_loaded_workers(job, now) if job.calls_function(name) else set()
+        worker = self.fleet.take_core(failed_on + running_on, loaded_on, is_isolated, now)
+        if job.calls_function(name):
+            job.function_started_at[worker.address] = now
         if job.runs_function:
             worker.function_ran_at = now
 
@@ -193,15 +198,19 @@ class Dispatcher:
         attempt = Attempt(job.id, name, group, now, job.attempt_counts[name], expected_s, worker)
         job.running.setdefault(name, []).append(attempt)
         tracer = self.registry.entries[job.id].tracer
-        tracer.begin_attempt(attempt, self.workers.name_worker(worker.address))
+        tracer.begin_attempt(
+            attempt, self.workers.name_worker(worker.address), is_routine=job.stage is Stage.LIVE
+        )
 
         request = Request(
             plan=job.plan,
             task=task,
             nice=job.choose_niceness(name),
-            dropped_renditions=job.renditions_to_drop,
+            dropped_renditions=job.count_dropped_renditions(name),
             needs_all_tracks=not retries.may_degrade(failures),
         )
+        if pack_range := job.find_pack_range(name):
+            request["pack"] = pack_range
         self.pool.submit(self._run, attempt, request)
 
     def _run(self, attempt: Attempt, request: Request) -> None:
@@ -296,6 +305,13 @@ class Dispatcher:
         )
         entry = self.registry.entries[attempt.job_id]
         entry.failed_attempts = [*entry.failed_attempts, failure][-MAX_FAILED_ATTEMPTS:]
+
+
+def _list_loaded_workers(job: Job, now: float) -> set[str]:
+    """Lists the workers that still have a process with the job's function and its model."""
+    times = job.function_started_at.items()
+    job.function_started_at = {address: at for address, at in times if now - at < KEPT_PROCESS_S}
+    return set(job.function_started_at)
 
 
 def _is_advancing(attempt: Attempt, failures: Sequence[Failure], now: float) -> bool:

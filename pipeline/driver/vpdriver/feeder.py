@@ -18,10 +18,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
 from . import events, keys, validation
-from .errors import Damaged, Interrupted
-from .log import log
-from .objects import Store, to_json
-from .records import (
+from .batch_records import (
     ITEMS_PER_PAGE,
     MAX_CONSECUTIVE_FAILURES,
     Batch,
@@ -31,11 +28,13 @@ from .records import (
     ItemFailure,
     ItemPage,
     ItemWarnings,
-    JobResult,
     ListedItem,
     Reference,
-    Upload,
 )
+from .errors import Damaged, Interrupted
+from .log import log
+from .objects import Store, to_json
+from .records import JobResult, Upload
 
 T = TypeVar("T")
 

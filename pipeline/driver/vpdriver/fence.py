@@ -2,13 +2,13 @@
 (docs/reference/storage.md).
 
 All writes that other processes act on are conditional, so those of an older driver fail. `check`
-only makes it stop sooner. Each generation has its own directory for Spark's checkpoints.
+only makes it stop sooner.
 """
 
 from . import events, keys, validation
 from .errors import Fenced
 from .objects import Store, to_json
-from .records import CheckpointOwner, CheckpointSeed, JobResult
+from .records import CheckpointOwner, JobResult
 
 ROOT = "driver/checkpoints/"
 
@@ -42,7 +42,7 @@ def write(store: Store, result: JobResult, etag: str | None) -> str | None:
 
 
 def list_generations(store: Store) -> list[int]:
-    """Lists all generations that ever took a checkpoint directory, the highest first."""
+    """Lists all generations that ever took a directory, the highest first."""
     return sorted(
         (int(name) for name in store.list_directories(ROOT) if name.isdigit()), reverse=True
     )
@@ -56,39 +56,7 @@ def check(store: Store, generation: int) -> None:
 
 
 def take_directory(store: Store, generation: int, holder: str) -> None:
-    """Creates this generation's checkpoint directory, which fences lower ones. Raises Fenced."""
+    """Creates this generation's directory, which fences lower ones. Raises Fenced."""
     owner = CheckpointOwner(generation=generation, holder=holder)
     store.put_if_absent(f"{ROOT}{generation}/owner.json", to_json(owner))
     check(store, generation)
-
-
-def seed_directory(store: Store, generation: int) -> str:
-    """Fills the directory that this generation has taken, and returns its key prefix.
-
-    It is seeded once, from the newest lower generation that has a committed batch.
-    """
-    directory = f"{ROOT}{generation}/"
-    if not store.exists(directory + "seeded.json"):
-        lower = (other for other in list_generations(store) if other < generation)
-        source = next((other for other in lower if _copy(store, f"{ROOT}{other}/", directory)), 0)
-        store.put_if_absent(directory + "seeded.json", to_json(CheckpointSeed(source=source)))
-    return directory
-
-
-def _copy(store: Store, source: str, target: str) -> bool:
-    """Copies a checkpoint without its unfinished batches. Returns False if none is finished."""
-    names = store.list_names(source)
-    # Spark keeps the checkpoint of its streaming query in the subdirectory `q`.
-    commits = (name.removeprefix("q/commits/") for name in names)
-    batches = [int(name) for name in commits if name.isdigit() and f"q/offsets/{name}" in names]
-    if not batches:
-        return False
-
-    for name in sorted(names):
-        directory, _, file = name.rpartition("/")
-        is_batch = directory in ("q/offsets", "q/commits") and file.isdigit()
-        is_source = directory.startswith("q/sources/") and not file.startswith(".")
-        if (is_batch and int(file) <= max(batches)) or is_source or name == "q/metadata":
-            if stored := store.get(source + name):
-                store.put_if_absent(target + name, stored[0])
-    return True

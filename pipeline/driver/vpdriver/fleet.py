@@ -145,17 +145,20 @@ class Fleet:
         workers = (self.workers[address] for address in self.spark.loads if address in self.workers)
         return sum(worker.cores if worker.is_usable else worker.attempts for worker in workers)
 
-    def take_core(self, avoided: Sequence[str], is_isolated: bool, now: float) -> WorkerHealth:
+    def take_core(
+        self, avoided: Sequence[str], preferred: Set[str], is_isolated: bool, now: float
+    ) -> WorkerHealth:
         """Chooses among `list_free`. The more often a worker is in `avoided`, the worse it is.
 
         An isolated task prefers an idle worker, and reserves the one that it gets.
         """
 
-        def rank(address: str) -> tuple[int, bool, float, float, str]:
+        def rank(address: str) -> tuple[int, bool, bool, float, float, str]:
             worker = self.workers[address]
             usage = max(worker.attempts, worker.spark_tasks) / worker.cores
             is_suspect = worker.health.is_suspect
-            return avoided.count(address), is_suspect, usage, worker.last_turn, address
+            is_cold = address not in preferred
+            return avoided.count(address), is_suspect, is_cold, usage, worker.last_turn, address
 
         candidates = self.list_free()
         if is_isolated:
@@ -209,6 +212,9 @@ class Fleet:
             if not health.symptom:
                 events.record("canary failed", name, outcome.get("reason") or outcome["state"])
             health.note_failed_canary(name_symptom(outcome["state"]), now)
+            if outcome["state"] == "interrupted":
+                # The verdict must end before the leader forgets that S3 has failed for others too.
+                health.next_canary_at = now + INCONCLUSIVE_DELAY_S
 
     def list_faulty(self) -> dict[str, Symptom]:
         """Returns the symptom of each faulty worker, by its address."""

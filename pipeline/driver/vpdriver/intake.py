@@ -160,7 +160,7 @@ def _start_query(
     )
     return (
         source.writeStream.foreachBatch(store_batch)
-        .option("checkpointLocation", f"s3a://{store.bucket}/{checkpoint.prefix}")
+        .option("checkpointLocation", f"file://{checkpoint.directory}")
         .queryName(f"intake-{settings.generation}")
         .start()
     )

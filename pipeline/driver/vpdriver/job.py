@@ -15,7 +15,7 @@ from enum import Enum, auto
 
 from .ending import CANCELLED, Ending, summarize_warnings
 from .health import WorkerHealth
-from .records import Finished, JobResult, Outcome, Plan, Task, TaskState
+from .records import Finished, JobResult, Outcome, PackRange, Plan, Task, TaskState
 from .retries import Failure
 from .scheduler import NEAR_END_TASKS
 from .stalls import Stall
@@ -51,6 +51,8 @@ class Stage(Enum):
     UNCHUNKED = auto()
     # A broadcast stays in this stage while its segments arrive.
     LIVE = auto()
+    # An export waits in this stage until its interval is archived.
+    ARCHIVE = auto()
     ASSEMBLE = auto()
     # An outcome has added this stage, for example for captions or the parts of a large file.
     FOLLOW_UP = auto()
@@ -113,6 +115,8 @@ class Job:
         self.consecutive_failures = 0
         # This is set once a task had to leave a quarantined worker.
         self.was_evicted = False
+        # This says when each worker has last started a function, by its address.
+        self.function_started_at: dict[str, float] = {}
 
         # These sums over the tasks that were done under this driver calibrate the estimates.
         self.actual_s = 0.0
@@ -269,6 +273,10 @@ class Job:
         """Whether the viewers of a broadcast wait for this task."""
         return False
 
+    def is_rows_task(self, task_name: str) -> bool:
+        """Whether this task makes the rows of one segment of a broadcast."""
+        return False
+
     @property
     def live_cores(self) -> int:
         """The number of busy cores that run live tasks."""
@@ -299,14 +307,23 @@ class Job:
         """Whether a single task may occupy a core for a long time, as speech-to-text does."""
         return bool(self.early_result)
 
+    def is_on_air(self, now: float) -> bool:
+        """Whether this is a broadcast whose tasks have lately been running."""
+        return False
+
     def defers_rows(self, now: float) -> bool:
         """Whether the rows of this broadcast must wait for those of others."""
         return False
 
-    @property
-    def renditions_to_drop(self) -> int:
-        """How many of the largest renditions the next task leaves out."""
+    def count_dropped_renditions(self, task_name: str) -> int:
+        """Returns how many of the largest renditions this task leaves out."""
         return 0
+
+    def find_pack_range(self, task_name: str) -> PackRange | None:
+        return None
+
+    def calls_function(self, task_name: str) -> bool:
+        return self.runs_function
 
     # Estimates
 
@@ -324,7 +341,7 @@ class Job:
         """Estimates the CPU seconds of the rows that a broadcast needs within the horizon."""
         return 0
 
-    def estimate_live_cores(self, now: float) -> int:
+    def estimate_live_cores(self, now: float) -> float:
         """Estimates how many cores the job needs continuously to keep up with its input."""
         return 0
 
@@ -333,6 +350,14 @@ class Job:
         return task["cost_s"] * calibration
 
     # Reporting
+
+    @property
+    def alarm(self) -> Stall | None:
+        """What the operator must know, however the job's tasks progress."""
+        return None
+
+    def note_claim_written(self, claim: JobResult) -> None:
+        """Notes that a new driver would continue from this claim."""
 
     def has_urgent_update(self, claim: JobResult) -> bool:
         """Whether viewers could play something that `claim` does not show yet."""
@@ -363,7 +388,7 @@ def _names_function(plan: Plan) -> bool:
 def build_claim(job_id: str, generation: int, stall: Stall | None) -> JobResult:
     """Builds a claim that says only which driver has the job, and why the job is stalled."""
     claim = JobResult(job=job_id, state="processing", generation=generation, reason=None)
-    if stall:
+    if stall and stall.code:
         claim["reason"] = stall.message
         claim["reason_code"] = stall.code
     return claim

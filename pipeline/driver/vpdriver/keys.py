@@ -33,6 +33,11 @@ def cancel(job: str) -> str:
     return f"jobs/{job}/cancel.json"
 
 
+# Asks the driver to resume a broadcast that is held. The driver deletes it.
+def retry(job: str) -> str:
+    return f"jobs/{job}/retry.json"
+
+
 # Holds the job's `Closed` record.
 def closed(job: str) -> str:
     return f"jobs/{job}/closed.json"
@@ -81,6 +86,36 @@ def deleted_retry(owner: str, rank: str, job: str, size: str) -> str:
 # The prefix of an owner's `deleted_retry` markers.
 def deleted_retries(owner: str) -> str:
     return f"deleted-retries/{owner}/"
+
+
+# A marker like `newest` for a broadcast of one stream.
+def broadcast(owner: str, stream: str, rank: str, job: str) -> str:
+    return f"streams/{owner}/{stream}/{rank}-{job}"
+
+
+# The prefix of a stream's `broadcast` markers.
+def broadcasts(owner: str, stream: str) -> str:
+    return f"streams/{owner}/{stream}/"
+
+
+# The prefix of a broadcast's archive.
+def archive(job: str) -> str:
+    return f"archive/{job}/"
+
+
+# Holds an `ArchivePart`. `part` has nine digits.
+def archive_part(job: str, series: str, part: str) -> str:
+    return f"archive/{job}/parts/{series}/{part}"
+
+
+# Holds a track of a part, or the record from which files are assembled.
+def archived_video(job: str, name: str) -> str:
+    return f"archive/{job}/video/{name}"
+
+
+# Holds a part's rows of one output, or the record from which files are assembled.
+def archived_rows(job: str, name: str) -> str:
+    return f"archive/{job}/rows/{name}"
 
 
 # Holds the job's `Manifest`.
@@ -148,7 +183,7 @@ def trace_page(job: str, page: str) -> str:
     return f"work/{job}/trace/{page}"
 
 
-# Holds a `Segment` of a broadcast. Segments are numbered from 0, without gaps.
+# Holds a `Segment` of a broadcast. They are numbered from 0, and deleted once archived.
 def segment(job: str, number: str) -> str:
     return f"work/{job}/segments/{number}"
 

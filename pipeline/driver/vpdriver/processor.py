@@ -20,6 +20,7 @@ from .dispatcher import Dispatcher
 from .ending import Ending, find_early_result
 from .errors import Damaged, Fenced, Interrupted
 from .event_loop import EventLoop, in_thread
+from .export import ExportJob
 from .fleet import Workers
 from .job import MIN_TASK_COST_S, Job, build_claim
 from .objects import Store
@@ -72,11 +73,14 @@ class Processor:
         self.knows_all_jobs = False
         # So many jobs of batches fill all cores. Other threads may read this.
         self.batch_jobs_at_once = 0
+        self.has_broadcast_on_air = False
 
     def announce_batch(self) -> None:
         """Notes that Kafka has new records, which may belong to a new job."""
-        self.discovery.listing_requested.set()
-        self.wake.set()
+        # A broadcast has records all the time. Then the blocks of a new job ask for the listing.
+        if not self.has_broadcast_on_air:
+            self.discovery.listing_requested.set()
+            self.wake.set()
 
     def deliver_blocks(self, blocks: list[Block]) -> None:
         """Notes that these blocks are now on S3."""
@@ -97,6 +101,7 @@ class Processor:
         self.supervisor.observe_workers(now)
         self._update_knows_all_jobs(now)
         self._update_batch_jobs_at_once()
+        self._follow_broadcasts(now)
 
         if self.loop.can_start(FENCE_CHECK):
             self.loop.start(FENCE_CHECK, self._check_fence_if_due(now))
@@ -133,6 +138,8 @@ class Processor:
             elif block.job_id in self.discovery.inspecting:
                 # The inspection may have looked too early, so the block is kept until it ends.
                 self.delivered_blocks.append(block)
+            elif block.job_id not in self.registry.entries:
+                self.discovery.listing_requested.set()
             else:
                 # Blocks are sent after the plan is written, so the job can probably run now.
                 self.discovery.prioritize(block.job_id)
@@ -142,6 +149,13 @@ class Processor:
             completion = self.dispatcher.completions.popleft()
             with self._contain_bugs(completion.attempt.job_id):
                 self.dispatcher.apply(completion, now)
+
+    def _follow_broadcasts(self, now: float) -> None:
+        jobs = self.registry.active_jobs.values()
+        self.has_broadcast_on_air = any(job.is_on_air(now) for job in jobs)
+        for job in jobs:
+            if isinstance(job, ExportJob) and self.knows_all_jobs:
+                job.begin_if_archived(jobs, now)
 
     def _maintain_jobs(self, now: float) -> None:
         for job in self.supervisor.choose_due_jobs(now):
@@ -268,7 +282,8 @@ class Processor:
                 parts.append(MIN_WORK)
 
         work_s = round(sum(part.cpu_s for part in parts))
-        return Demand(work_s, sum(part.tasks for part in parts), min(stuck_ids, default=""))
+        tasks = math.ceil(sum(part.tasks for part in parts))
+        return Demand(work_s, tasks, min(stuck_ids, default=""))
 
     def _estimate_work(self, job: Job, now: float) -> Work:
         if live_cores := job.estimate_live_cores(now):
@@ -285,7 +300,7 @@ class Processor:
         entries = self.registry.entries.values()
         return {
             "open": sum(not entry.is_over for entry in entries),
-            "stalled": sum(entry.alarm is not None for entry in entries),
+            "stalled": sum(bool(entry.alarm and entry.alarm.code) for entry in entries),
             **self.registry.totals,
         }
 

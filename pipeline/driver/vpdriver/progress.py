@@ -15,7 +15,8 @@ class Work:
     """One job's part of the `Demand`."""
 
     cpu_s: float
-    tasks: int
+    # Broadcasts that share a core each count with a fraction.
+    tasks: float
 
 
 @dataclass(frozen=True)

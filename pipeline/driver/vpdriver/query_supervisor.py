@@ -1,5 +1,6 @@
 """Restarts the intake's query when it fails or hangs, which repeats its unfinished micro-batch."""
 
+import contextlib
 import re
 import time
 from dataclasses import dataclass
@@ -7,6 +8,7 @@ from typing import NoReturn, Protocol
 
 from . import events
 from .checkpoint import Checkpoint
+from .errors import Interrupted
 from .fleet import Fleet
 from .log import log
 from .waiting import retry, stopping
@@ -79,7 +81,7 @@ class QuerySupervisor:
         raise SystemExit(0)
 
     def run_query_once(self) -> None:
-        retry("s3", self.checkpoint.forget_unfinished_batch)
+        self.checkpoint.reset()
         try:
             retry("kafka", self.query.start)
             self._cancel(self._wait_for_hang())
@@ -92,6 +94,9 @@ class QuerySupervisor:
         stalled_s = 0.0
         while stalled_s < self.deadline_s:
             activity = self.query.observe(POLL_EVERY_S)
+            with contextlib.suppress(Interrupted):
+                self.checkpoint.save_if_due(time.monotonic())
+
             if activity != previous or activity.waits_for_core:
                 stalled_s = 0
             else:
@@ -106,9 +111,6 @@ class QuerySupervisor:
         workers = {task.address for task in activity.tasks}
         self._report(workers, f"no progress for {self.deadline_s:.0f} s")
         self.deadline_s = min(2 * self.deadline_s, MAX_DEADLINE_S)
-
-        # A query cannot stop while it waits for S3, and that must not end the driver.
-        retry("s3", self.checkpoint.list_commits)
         self.query.stop()
 
     def _handle_failure(self, failure: QueryFailed, now: float) -> None:
@@ -120,7 +122,6 @@ class QuerySupervisor:
             self._report(failure.workers, "its tasks have failed")
             return
 
-        retry("s3", lambda: self.checkpoint.note_failure(failure.cause, now))
         recent_times = [earlier for earlier in self.failure_times if now - earlier < QUERY_WINDOW_S]
         self.failure_times = [*recent_times, now]
         if len(self.failure_times) > MAX_QUERY_RESTARTS:

@@ -5,75 +5,60 @@ from __future__ import annotations
 from typing import Literal, NotRequired, TypedDict, final
 
 
+# Where each series ends. The rows are never ahead of the video.
+@final
+class ArchiveEnds(TypedDict):
+    rows: ArchivePosition
+    video: ArchivePosition
+
+
+# The index of a part. It is written last, and only once.
+@final
+class ArchivePart(TypedDict):
+    audio: NotRequired[ArchivedTrack | None]
+    end: ArchivePosition
+    start: ArchivePosition
+    start_unix_ms: int
+    # The names of its files begin with this: its number, and a hash of its content.
+    stem: str
+    # The largest rendition, if the part has recorded video.
+    video: NotRequired[ArchivedTrack | None]
+
+
+# The boundary before a part, with the running totals of all earlier parts.
+@final
+class ArchivePosition(TypedDict):
+    # Video has one entry, and rows have one for each of the plan's `rows` outputs. There are none
+    # before the first part.
+    bytes: list[int]
+    part: int
+    # The number of the part's first segment.
+    segment: int
+    # Where the earlier parts end on the timeline.
+    time_s: float
+    # When their last frame has ended.
+    unix_ms: int
+
+
+@final
+class ArchivedSegment(TypedDict):
+    bytes: int
+    duration_s: float
+    # When its video has begun.
+    unix_ms: int
+
+
+# One file, which has an initialization segment and then the media segments.
+@final
+class ArchivedTrack(TypedDict):
+    init_bytes: int
+    segments: list[ArchivedSegment]
+
+
 # The duration of the transcoded audio.
 @final
 class AudioSummary(TypedDict):
     duration_s: float
-
-
-# What an operator has asked for. The record is written once, after the pages of its items.
-@final
-class Batch(TypedDict):
-    # The size of all items together.
-    bytes: int
-    destination: Location
-    estimated_cpu_s: NotRequired[float | None]
-    id: str
-    # The number of objects that are no items because of their names.
-    ignored: int
-    # A sample only measures the CPU time for an estimate, and delivers nothing.
-    is_sample: bool
-    item_count: int
-    recipe: str
-    # Recipes with the same fingerprint make the same outputs.
-    recipe_fingerprint: str
-    recipe_version: str
-    # The number of objects that are no items, because earlier batches have delivered them.
-    skipped: int
-    # So many of the skipped objects were delivered with warnings.
-    skipped_warned: int
-    source: Location
-    started_unix_ms: int
-
-
-# An object in an operator's own bucket. It is kept apart from uploads, which vp may delete.
-@final
-class BatchItem(TypedDict):
-    # The id of the batch.
-    batch: str
-    # The destination of the whole batch.
-    destination: Location
-    # About how many more items will take this job's place in the batch's window.
-    following: int
-    # A sample only measures the CPU time for an estimate, and delivers nothing.
-    is_sample: bool
-    # The object's key, without the prefix of the batch's source.
-    name: str
-    number: int
-    source: Upload
-
-
-# How far a batch is. An item before `next_item` is done, unless it is open, is cancelled or has
-# an `ItemFailure`.
-@final
-class BatchProgress(TypedDict):
-    cancelled_items: list[int]
-    # The number of jobs that have failed on workers since the last one that is done.
-    consecutive_failures: int
-    # The CPU time of the jobs that have ended.
-    cpu_s: float
-    done: int
-    # The size of the items that are done.
-    done_bytes: int
-    # The size of the items that are done, have failed or are cancelled.
-    ended_bytes: int
-    failed: int
-    # The number of the first item that has no job yet.
-    next_item: int
-    open_items: list[int]
-    updated_unix_ms: int
-    # So many of the items that are done have an `ItemWarnings`.
-    warned: int
 
 
 # The record `kafka/brokers.json`.
@@ -85,30 +70,19 @@ class BrokerList(TypedDict):
     revision: int
 
 
-# The record `cancel.json`. Readers ask only whether it exists.
-@final
-class CancelRequest(TypedDict):
-    job: JobId
-
-
-# The record `owner.json` in a generation's directory of checkpoints.
+# The record `owner.json` in the directory by which a generation fences earlier ones.
 @final
 class CheckpointOwner(TypedDict):
     generation: int
     holder: str
 
 
-# The record `seeded.json` in the same directory.
-@final
-class CheckpointSeed(TypedDict):
-    # The generation whose checkpoint was copied, or 0.
-    source: int
-
-
 # The durations of a segment's tracks, which differ because video and audio frames do not align.
 @final
 class Durations(TypedDict):
     audio_s: float
+    # Copied video has needed the same initialization segment since the segment with this number.
+    format: NotRequired[int]
     # This is 0 in the last segment of a broadcast, which has only audio.
     video_s: float
 
@@ -142,31 +116,11 @@ class Finished(TypedDict):
     warnings: list[JobWarning]
 
 
-# Why an item has no result. It outlives the records of the job.
-@final
-class ItemFailure(TypedDict):
-    job: str
-    name: str
-    reason: str
-
-
-# Consecutive items of a batch.
-@final
-class ItemPage(TypedDict):
-    items: list[ListedItem]
-
-
-# The warnings of an item that is done. They outlive the records of the job.
-@final
-class ItemWarnings(TypedDict):
-    job: str
-    name: str
-    warnings: list[JobWarning]
-
-
 # The record `result.json`: the state of the job, and its outputs.
 @final
 class JobResult(TypedDict):
+    # Where the archive of a broadcast ends.
+    archive: NotRequired[ArchiveEnds | None]
     audio: NotRequired[AudioSummary | None]
     # During a chunked transcode, this has one digit for each chunk: `1` if it is done, else `0`.
     chunks: NotRequired[str | None]
@@ -205,15 +159,11 @@ class JobWarning(TypedDict):
     message: str
 
 
-# The version that an object had when its batch was started.
+# The record `driver/offsets.json`, from which a new driver goes on reading Kafka.
 @final
-class ListedItem(TypedDict):
-    # The object's ETag, without quotes.
-    etag: str
-    # The object's key, without the prefix of the batch's source.
-    name: str
-    # The object's size in bytes.
-    size: int
+class KafkaOffsets(TypedDict):
+    # All earlier records are on S3. There is one offset for each partition.
+    offsets: list[int]
 
 
 # The sliding window of a broadcast, from which the web app writes its media playlists.
@@ -221,6 +171,8 @@ class ListedItem(TypedDict):
 class Live(TypedDict):
     # How many of the largest renditions are left out, because the workers cannot keep up.
     dropped_renditions: int
+    # Where the window ends on the timeline.
+    end_s: NotRequired[float]
     # The media sequence number of the first segment.
     first: int
     # Sentences for the user.
@@ -242,6 +194,8 @@ class Location(TypedDict):
 # The line with which `vp-worker` responds to a request.
 @final
 class Outcome(TypedDict):
+    # Where the archive ends after `pack`. Without this, its `stages` must run before it can.
+    archive: NotRequired[ArchivePosition | None]
     # The CPU time of `vp-worker` and its children. A lost attempt has not reported any.
     cpu_s: NotRequired[float | None]
     # The last task of the job sets this. If there are also `stages`, these outputs are ready,
@@ -279,6 +233,19 @@ class Output(TypedDict):
     part_bytes: NotRequired[int | None]
     # The file's SHA-256 in hex. With `part_bytes`, it is the SHA-256 of the parts' hex digests.
     sha256: str
+
+
+# The segments from which a `pack` task makes the next part. The driver is done with all of them.
+@final
+class PackRange(TypedDict):
+    # This is exclusive.
+    end_segment: int
+    # Whether the broadcast has no further segment.
+    is_last: bool
+    # Whether a segment that was left empty gets another attempt, as each does once.
+    repairs_empty: NotRequired[bool]
+    series: Series
+    start: ArchivePosition
 
 
 # When a step began and ended, by the clock of the machine that took it.
@@ -322,14 +289,33 @@ class PlannedBatch(TypedDict):
 # A broadcast, whose tasks arrive one by one in `Segment` records.
 @final
 class PlannedBroadcast(TypedDict):
-    # The number of video renditions in its ladder.
+    # Whether its video goes through an encoder, so that it needs cores of its own.
+    is_encoded: NotRequired[bool]
+    # Up to this duration it becomes a recording at its end. It is 0 with a retention.
+    max_recording_s: NotRequired[float]
+    # A part of its archive lasts about this long.
+    part_s: float
+    # The number of video renditions, which is 0 if it keeps no video.
     renditions: int
+    # This applies once the stream is deleted. Until then, the stream's own does.
+    retention: NotRequired[Retention]
+    # That video must also have so many frames, which takes longer if they are sparse.
+    rows_lookahead_frames: NotRequired[int]
     # With rows, this much video must follow a segment before their task can run.
     rows_lookahead_s: NotRequired[float | None]
     # The id of the owner's stream.
     stream: str
+    transform_lookahead_frames: NotRequired[int]
     # With a transform, this much video must follow a segment before it can be encoded.
     transform_lookahead_s: NotRequired[float | None]
+
+
+# An interval of a stream's archive.
+@final
+class PlannedExport(TypedDict):
+    from_unix_ms: int
+    stream: str
+    to_unix_ms: int
 
 
 # What the web app needs to know to present an output of the recipe.
@@ -361,14 +347,6 @@ class Progress(TypedDict):
     progress: float
 
 
-# Takes the place of an upload for an item: the S3 event of this record begins its job.
-@final
-class Reference(TypedDict):
-    item: BatchItem
-    recipe: str
-    recipe_version: str
-
-
 # One line on the standard input of `vp-worker`.
 @final
 class Request(TypedDict):
@@ -378,8 +356,19 @@ class Request(TypedDict):
     needs_all_tracks: NotRequired[bool]
     # The niceness of ffmpeg.
     nice: int
+    # Only the task `pack` has this.
+    pack: NotRequired[PackRange | None]
     plan: Plan
     task: Task
+
+
+# For how long a stream keeps its archive.
+@final
+class Retention(TypedDict):
+    # Rows are deleted after so many seconds. They stay at least as long as their video.
+    keep_rows_s: NotRequired[int | None]
+    # Video is deleted after so many seconds. Without this, it stays until it is deleted.
+    keep_s: NotRequired[int | None]
 
 
 # How far the rows of a broadcast are.
@@ -397,6 +386,12 @@ class RowsProgress(TypedDict):
 @final
 class Segment(TypedDict):
     durations: Durations
+    # How many frames the publisher has sent for it.
+    frames: NotRequired[int]
+    # Whether the owner's quota is full or nearly so.
+    is_quota_low: NotRequired[bool]
+    # Whether its video is archived, which it is not while the owner's quota is full.
+    is_recorded: NotRequired[bool]
     # Sentences for the user about what the publisher sends.
     notes: list[str]
     # This task makes the segment's rows, if the recipe has any and the segment has video.
@@ -500,12 +495,17 @@ class VideoSummary(TypedDict):
 # Because the id is derived, an event that is delivered twice does not create a second job.
 JobId = str
 
-# Where tasks get their input. The variants have no field in common, so their JSON needs no tag.
-PlannedInput = PlannedUpload | PlannedBroadcast
+# Where tasks get their input. Each variant has fields of its own, so its JSON needs no tag.
+PlannedInput = PlannedUpload | PlannedBroadcast | PlannedExport
 
 # Why a job makes no progress. Code branches on this, and people read the job's `reason`.
 ReasonCode = Literal[
-    "no_worker", "failing", "queued", "slow", "unplanned", "unclosed", "bug"
+    "no_worker", "failing", "queued", "slow", "unplanned", "unclosed", "held", "bug"
+]
+
+# Video and rows have separate parts, because rows can lag behind and can be kept longer.
+Series = Literal[
+    "video", "rows"
 ]
 
 SpanKind = Literal[
@@ -557,12 +557,11 @@ WarningCode = Literal[
     "loudness_missed",
     "no_captions",
     "live_input_lost",
+    "not_recorded",
     "function_failed",
     "leftover_files"
 ]
 
-ITEMS_PER_PAGE = 1000
-MAX_CONSECUTIVE_FAILURES = 100
 MAX_FAILURES: dict[TaskState, int] = {
     "fatal": 1,
     "failed": 3,
@@ -586,4 +585,12 @@ UNCHUNKED_TASK: Task = {
   "cost_s": 0.3,
   "blocks": [],
   "work": "unchunked"
+}
+
+PACK_TASK: Task = {
+  "name": "pack",
+  "start_s": 0.0,
+  "cost_s": 0.3,
+  "blocks": [],
+  "work": "pack"
 }

@@ -14,7 +14,7 @@ from .job import Job
 from .log import log
 from .objects import Store
 from .progress import Work
-from .records import FailedAttempt, JobResult
+from .records import ArchiveEnds, FailedAttempt, JobResult
 from .stalls import Stall
 from .tracing import Tracer
 
@@ -35,6 +35,8 @@ class Entry:
     failed_attempts: list[FailedAttempt] = field(default_factory=list)
     # This is the sum over all attempts that have ended, also under earlier drivers.
     cpu_s: float = 0.0
+    # A broadcast's final result also says where its archive ends.
+    archive: ArchiveEnds | None = None
     tracer: Tracer = field(default_factory=Tracer)
 
     # This is what the driver has last written to result.json, apart from the CPU time.
@@ -110,6 +112,10 @@ class Registry:
         entry = self.entries[job_id]
         if entry.failed_attempts:
             result = {**result, "failed_attempts": entry.failed_attempts}
+
+        entry.archive = result.get("archive") or entry.archive
+        if entry.archive:
+            result = {**result, "archive": entry.archive}
 
         if result != entry.claim:
             # The CPU time alone is not worth a write, because each one invokes `publish`.

@@ -11,17 +11,18 @@ MAX_OPEN_SEGMENTS = 128
 
 
 class LiveRows:
-    def __init__(self, lookahead_s: float, published: RowsProgress | None) -> None:
+    def __init__(self, lookahead: Lookahead, published: RowsProgress | None) -> None:
         """`published` is from the previous driver's claim, after which this continues."""
         published = published or RowsProgress(end=0, end_s=0, lag_s=0)
-        self.lookahead = Lookahead(lookahead_s)
+        self.lookahead = lookahead
         # All segments before this number have their rows.
         self.end = published["end"]
         self.end_s = published["end_s"]
         self.received_s = self.end_s + published["lag_s"]
 
-        # These segments follow `end`. The names are those of their tasks that are not done.
-        self.open_segments: list[Segment] = []
+        # These segments follow `end`, with None for a lost one.
+        # The names are those of their tasks that are not done.
+        self.open_segments: list[Segment | None] = []
         self.unfinished: set[str] = set()
         self.newest_task: Task | None = None
 
@@ -40,17 +41,17 @@ class LiveRows:
         return self.end + len(self.open_segments) if has_room else None
 
     def note_arrival(self, segment: Segment) -> None:
-        self.received_s = max(self.received_s, _compute_end_s(segment))
+        self.received_s = max(self.received_s, compute_end_s(segment))
 
-    def add_segment(self, segment: Segment) -> list[Task]:
+    def add_segment(self, segment: Segment | None) -> list[Task]:
         """Adds the segment with the `wanted_number`, and returns the tasks that can now run."""
-        task = segment.get("rows")
+        task = segment.get("rows") if segment else None
         if task:
             self.unfinished.add(task["name"])
             self.newest_task = task
         self.open_segments.append(segment)
         self._advance()
-        return self.lookahead.add(segment, task)
+        return self.lookahead.add(segment, task) if segment else []
 
     def complete(self, task: Task, spent_s: float) -> None:
         self.latest_spent_s = spent_s
@@ -61,10 +62,12 @@ class LiveRows:
 
     def _advance(self) -> None:
         while self.open_segments:
-            task = self.open_segments[0].get("rows")
+            segment = self.open_segments[0]
+            task = segment.get("rows") if segment else None
             if task and task["name"] in self.unfinished:
                 return
-            self.end_s = _compute_end_s(self.open_segments.pop(0))
+            del self.open_segments[0]
+            self.end_s = compute_end_s(segment) if segment else self.end_s
             self.end += 1
 
     def estimate_cost_s(self, task: Task | None = None) -> float:
@@ -78,5 +81,5 @@ class LiveRows:
         return RowsProgress(end=self.end, end_s=self.end_s, lag_s=lag_s)
 
 
-def _compute_end_s(segment: Segment) -> float:
+def compute_end_s(segment: Segment) -> float:
     return segment["task"]["start_s"] + segment["durations"]["video_s"]

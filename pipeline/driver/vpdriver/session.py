@@ -18,7 +18,7 @@ PORTS = range(7100, 7300)
 
 def launch_jvm(settings: Settings) -> SparkConf:
     """Starts the JVM, which needs no master yet. Returns the configuration for `SparkContext`."""
-    options = _build_spark_options(settings) | _build_s3a_options(settings)
+    options = _build_spark_options(settings)
     configuration = SparkConf().setAll(list(options.items()))
     SparkContext._ensure_initialized(conf=configuration)
     jvm_calls.limit()
@@ -77,6 +77,11 @@ def _build_spark_options(settings: Settings) -> dict[str, str]:
         "spark.decommission.enabled": "true",
         "spark.sql.shuffle.partitions": "2",
         "spark.sql.adaptive.enabled": "false",
+        # The default starts several processes for each file on a local disk.
+        "spark.sql.streaming.checkpointFileManagerClass": (
+            "org.apache.spark.sql.execution.streaming.checkpointing"
+            ".FileSystemBasedCheckpointFileManager"
+        ),
         "spark.sql.streaming.minBatchesToRetain": "20",
         # Each poll of an idle query asks every broker, and costs about 10 ms of CPU time in all.
         "spark.sql.streaming.pollingDelay": "500ms",
@@ -86,32 +91,6 @@ def _build_spark_options(settings: Settings) -> dict[str, str]:
         "spark.sql.streaming.stopTimeout": "60s",
         # Only the stack trace of a failed query shows whether Kafka is the cause.
         "spark.sql.pyspark.jvmStacktrace.enabled": "true",
-    }
-
-
-def _build_s3a_options(settings: Settings) -> dict[str, str]:
-    """Configures Hadoop's S3 client, which only the query's checkpoint uses."""
-    source = "EnvironmentVariable" if os.environ.get("AWS_ACCESS_KEY_ID") else "InstanceProfile"
-    provider = f"software.amazon.awssdk.auth.credentials.{source}CredentialsProvider"
-    uses_tls = not settings.s3_endpoint.startswith("http:")
-    return {
-        # The default writes a temporary file and renames it, which doubles the requests to S3.
-        "spark.sql.streaming.checkpointFileManagerClass": (
-            "org.apache.spark.internal.io.cloud.AbortableStreamBasedCheckpointFileManager"
-        ),
-        # Hadoop buffers each checkpoint here. It ignores TMPDIR and java.io.tmpdir.
-        "spark.hadoop.hadoop.tmp.dir": "${java.io.tmpdir}/hadoop",
-        # The default is derived from the directory above, and fails if the path has a space.
-        "spark.hadoop.fs.s3a.buffer.dir": "${java.io.tmpdir}/hadoop/s3a",
-        "spark.hadoop.fs.s3a.endpoint": settings.s3_endpoint,
-        "spark.hadoop.fs.s3a.endpoint.region": settings.region,
-        "spark.hadoop.fs.s3a.path.style.access": "true",
-        "spark.hadoop.fs.s3a.connection.ssl.enabled": str(uses_tls).lower(),
-        "spark.hadoop.fs.s3a.aws.credentials.provider": provider,
-        "spark.hadoop.fs.s3a.change.detection.mode": "none",
-        "spark.hadoop.fs.s3a.attempts.maximum": "5",
-        # A silent connection would otherwise hold up the query for 200 s.
-        "spark.hadoop.fs.s3a.connection.timeout": "15s",
     }
 
 

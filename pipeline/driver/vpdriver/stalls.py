@@ -10,7 +10,8 @@ from .records import ReasonCode
 class Stall:
     """Both delays are counted from the job's last progress."""
 
-    code: ReasonCode
+    # An alarm that holds up nothing has no code.
+    code: ReasonCode | None
     message: str
     visible_after_s: float
     alarm_after_s: float = math.inf
@@ -54,6 +55,28 @@ BUG = Stall(
     alarm_after_s=0,
 )
 
+QUOTA_LOW = Stall(
+    None,
+    "Its owner's quota is nearly or completely full. A full quota stops the stream's recording.",
+    visible_after_s=math.inf,
+    alarm_after_s=0,
+)
+ARCHIVE_LAGS = Stall(
+    None,
+    "Its archive or its rows are over ten minutes behind, so temporary files pile up. Allow more"
+    " workers, or use a lighter recipe.",
+    visible_after_s=math.inf,
+    alarm_after_s=0,
+)
+
+
+def describe_held(cause: str) -> Stall:
+    message = (
+        f"The broadcast cannot be archived or recorded: {cause.rstrip('.')}. Nothing is deleted."
+        " It is tried again every ten minutes, and by `vpctl jobs retry`."
+    )
+    return Stall("held", message, visible_after_s=0, alarm_after_s=0)
+
 
 def diagnose(has_workers: bool, consecutive_failures: int, is_running: bool) -> Stall:
     """Names what holds up a planned job, in case it makes no progress."""
@@ -68,6 +91,8 @@ def summarize(stalls_by_job: dict[str, Stall]) -> str:
     """Returns one line for operators, which is empty if no job is stalled."""
     if not stalls_by_job:
         return ""
-    job_id = min(stalls_by_job)
+    job_id = min(stalls_by_job, key=lambda job_id: (not stalls_by_job[job_id].code, job_id))
     others = f" and {len(stalls_by_job) - 1} more" if len(stalls_by_job) > 1 else ""
-    return f"no progress of job {job_id}{others}: {stalls_by_job[job_id].message}"
+    stall = stalls_by_job[job_id]
+    subject = "no progress of job" if stall.code else "job"
+    return f"{subject} {job_id}{others}: {stall.message}"

@@ -21,6 +21,8 @@ from .registry import POLL_EVERY_S, Registry
 from .upload import UploadJob
 
 REPORT_EVERY_S = 1.0
+# A broadcast's claim is also written with each segment, which the progress of its rows can await.
+LIVE_REPORT_EVERY_S = 10.0
 # A driver that dies loses the spans of this time.
 TRACE_EVERY_S = 1.0
 LIVE_TRACE_EVERY_S = 5.0
@@ -71,7 +73,7 @@ class Supervisor:
                 job.missed_at.clear()
                 # Its stall begins anew, and its alarm must not last until its turn.
                 if not job.consecutive_failures:
-                    self.registry.entries[job.id].alarm = None
+                    self.registry.entries[job.id].alarm = job.alarm
 
     async def activate(self, job: Job) -> None:
         """Claims a job that was just loaded, so that its tasks can start."""
@@ -140,8 +142,7 @@ class Supervisor:
 
         now = self.loop.now
         is_urgent = not entry.claim or job.has_urgent_update(entry.claim)
-        report_every_s = BATCH_WRITE_EVERY_S if job.is_batch else REPORT_EVERY_S
-        if is_urgent or now - entry.reported_at >= report_every_s:
+        if is_urgent or now - entry.reported_at >= _choose_report_interval_s(job):
             await self._report(job)
             # The timer may have been restarted during the write.
             entry.reported_at = max(entry.reported_at, now)
@@ -175,7 +176,12 @@ class Supervisor:
         for _ in range(MAX_SEGMENTS_PER_POLL):
             # This comes first, because a block that arrives during the read asks for another.
             entry.segments_polled_at = self.loop.now
-            segment = await self._read_next_segment(job)
+            try:
+                segment = await self._read_next_segment(job)
+            except Damaged as damage:
+                validation.report_discarded(damage.key, damage.fault)
+                job.skip_lost_segment()
+                continue
             if not segment:
                 job.end_if_abandoned(self.loop.now)
                 return
@@ -195,9 +201,7 @@ class Supervisor:
                 return
 
             key = keys.segment(job.id, str(number))
-            segment = await in_thread(validation.read, self.store, key, Segment)
-            if not segment:
-                raise Damaged(key, "it is missing")
+            segment = await in_thread(validation.read_or_discard, self.store, key, Segment)
             job.add_segment_for_rows(segment)
 
     async def _read_next_segment(self, job: BroadcastJob) -> Segment | None:
@@ -212,6 +216,31 @@ class Supervisor:
         await self._poll_blocks(job)
         if job.running:
             await self._poll_unchunked_progress(job)
+        if isinstance(job, BroadcastJob):
+            await self._skip_missing_segments(job)
+            await self._resume_if_due(job)
+
+    async def _skip_missing_segments(self, job: BroadcastJob) -> None:
+        """Records are written in order, so one is lost if it is missing after a later one."""
+        if not job.expects_segments or not job.is_paused(self.loop.now):
+            return
+
+        names = await in_thread(self.store.list_names, keys.segment(job.id, ""))
+        newest = max((int(name) for name in names if name.isdecimal()), default=0)
+        for number in range(job.next_segment_number, newest)[:MAX_SEGMENTS_PER_POLL]:
+            key = keys.segment(job.id, str(number))
+            if await in_thread(self.store.exists, key):
+                return
+            validation.report_discarded(key, "it is missing")
+            job.skip_lost_segment()
+
+    async def _resume_if_due(self, job: BroadcastJob) -> None:
+        if not job.held_tasks:
+            return
+        is_requested = await in_thread(self.store.exists, keys.retry(job.id))
+        if is_requested:
+            await in_thread(self.store.delete, keys.retry(job.id))
+        job.resume_if_due(is_requested, self.loop.now)
 
     async def _poll_blocks(self, job: Job) -> None:
         if not job.waits_for_blocks:
@@ -288,7 +317,7 @@ class Supervisor:
 
         is_worker_overdue = stall is stalls.NO_WORKER and stalled_s >= self.timeout_s
         is_alarm = is_worker_overdue or stall.is_alarm(stalled_s)
-        self.registry.entries[job.id].alarm = stall if is_alarm else None
+        self.registry.entries[job.id].alarm = stall if is_alarm else job.alarm
 
         # A job that has no runnable task waits for its input, and not for other jobs.
         waits_for_input = stall is stalls.QUEUED and not any(job.find_runnable())
@@ -296,13 +325,22 @@ class Supervisor:
         is_expected = stall is stalls.QUEUED and job.is_batch
         is_visible = stall.is_visible(stalled_s) and not waits_for_input and not is_expected
         claim = job.to_claim(self.registry.generation, stall if is_visible else None)
-        if not await self.registry.write_result(claim):
+        if await self.registry.write_result(claim):
+            job.note_claim_written(claim)
+        else:
             self.dispatcher.cancel_all(job, self.loop.now)
 
 
 def name_trace_writer(job: Job) -> str:
     """A trace has a coroutine of its own, so that a slow write does not delay the job's claim."""
     return f"trace of {job.id}"
+
+
+def _choose_report_interval_s(job: Job) -> float:
+    if job.is_batch:
+        return BATCH_WRITE_EVERY_S
+    is_live = isinstance(job, BroadcastJob) and job.expects_segments
+    return LIVE_REPORT_EVERY_S if is_live else REPORT_EVERY_S
 
 
 def _choose_trace_interval_s(job: Job) -> float:

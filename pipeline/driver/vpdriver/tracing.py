@@ -16,6 +16,7 @@ from .records import Outcome, Span, SpanKind, SpanStatus, TracePage
 # The newest page is written again after each change, until it has this many spans that have ended.
 PAGE_SPANS = 250
 MAX_REASON_LENGTH = 300
+LIVE_WAIT = "waiting for the stream"
 
 
 def read_unix_ms() -> int:
@@ -24,17 +25,29 @@ def read_unix_ms() -> int:
 
 def name_wait(job: Job, has_workers: bool) -> str | None:
     """Says why a job runs no task. Returns None if it runs one, or needs none."""
-    if job.running or job.is_halted:
+    if job.is_halted:
         return None
-    if job.stage is Stage.LIVE and not job.pending:
-        return "waiting for the stream"
+    # The trace of a broadcast must not grow with it, so one span stands for all that goes well.
+    if job.stage is Stage.LIVE and has_workers:
+        return LIVE_WAIT
+    if job.running:
+        return None
     if not has_workers:
         return "waiting for a worker"
+    if job.stage is Stage.ARCHIVE:
+        return LIVE_WAIT
     if any(job.find_runnable()):
         return "waiting for a core"
     if job.held:
         return "waiting to retry"
     return "waiting for Kafka"
+
+
+def _begin_span(kind: SpanKind, name: str) -> Span:
+    now_unix_ms = read_unix_ms()
+    return Span(
+        kind=kind, name=name, status="running", start_unix_ms=now_unix_ms, end_unix_ms=now_unix_ms
+    )
 
 
 class Tracer:
@@ -43,18 +56,29 @@ class Tracer:
     def __init__(self) -> None:
         self.ended: list[Span] = []
         self.running: dict[Attempt, Span] = {}
+        # These attempts get into the trace only if they fail.
+        self.routine: dict[Attempt, Span] = {}
         self.wait: Span | None = None
         self.has_changed = False
         # The time tells the pages of two drivers apart, even if they have the same generation.
         self.created_unix_ms = read_unix_ms()
         self.page_number = 0
 
-    def begin_attempt(self, attempt: Attempt, worker: str) -> None:
-        self.set_wait(None)
-        self.running[attempt] = {**self._begin("task", attempt.task), "worker": worker}
+    def begin_attempt(self, attempt: Attempt, worker: str, is_routine: bool) -> None:
+        span: Span = {**_begin_span("task", attempt.task), "worker": worker}
+        if is_routine:
+            self.routine[attempt] = span
+        else:
+            self.set_wait(None)
+            self.running[attempt] = span
+            self.has_changed = True
 
     def end_attempt(self, attempt: Attempt, outcome: Outcome, elapsed_s: float) -> None:
-        span = self.running.pop(attempt)
+        routine_span = self.routine.pop(attempt, None)
+        if routine_span and outcome["state"] in ("done", "cancelled"):
+            return
+
+        span = routine_span or self.running.pop(attempt)
         if worker := outcome.get("worker"):
             span["worker"] = worker
         if outcome["spent_s"]:
@@ -70,6 +94,7 @@ class Tracer:
             self._end(span, "failed", end_unix_ms)
 
     def cancel_attempt(self, attempt: Attempt) -> None:
+        self.routine.pop(attempt, None)
         # A job that is over has a new entry, whose tracer does not know the attempt.
         if span := self.running.pop(attempt, None):
             self._end(span, "cancelled", read_unix_ms())
@@ -80,7 +105,8 @@ class Tracer:
             self._end(self.wait, "done", read_unix_ms())
             self.wait = None
         if name and not self.wait:
-            self.wait = self._begin("wait", name)
+            self.wait = _begin_span("wait", name)
+            self.has_changed = True
 
     async def save(self, store: Store, job_id: str) -> None:
         """Writes what has changed. Raises Interrupted, after which it can be called again."""
@@ -105,17 +131,6 @@ class Tracer:
     async def _write_page(self, store: Store, job_id: str, spans: list[Span]) -> None:
         key = keys.trace_page(job_id, f"{self.created_unix_ms}-{self.page_number:06}")
         await in_thread(store.put, key, to_json(TracePage(spans=spans)))
-
-    def _begin(self, kind: SpanKind, name: str) -> Span:
-        self.has_changed = True
-        now_unix_ms = read_unix_ms()
-        return Span(
-            kind=kind,
-            name=name,
-            status="running",
-            start_unix_ms=now_unix_ms,
-            end_unix_ms=now_unix_ms,
-        )
 
     def _end(self, span: Span, status: SpanStatus, end_unix_ms: int) -> None:
         self.has_changed = True

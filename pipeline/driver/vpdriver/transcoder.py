@@ -48,18 +48,18 @@ class Transcoder:
         os.set_blocking(stdin, False)
 
         unsent = request.encode() + b"\n"
-        response = b""
+        response = bytearray()
         while not response.endswith(b"\n"):
             if self._wait_for_pipes(stdout, [stdin] if unsent else [], beat):
                 received = os.read(stdout, READ_BYTES)
                 if not received:
                     raise EOFError
-                response = (response + received).lstrip()
+                response += received if response else received.lstrip()
             else:
                 # If the process has died, the next read notices it.
                 with contextlib.suppress(BrokenPipeError):
                     unsent = unsent[os.write(stdin, unsent) :]
-        return response
+        return bytes(response)
 
     def _wait_for_pipes(self, stdout: int, inputs: list[int], beat: Callable[[], None]) -> bool:
         """Waits until a pipe is ready, and returns whether there is something to read."""

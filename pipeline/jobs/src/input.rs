@@ -39,6 +39,16 @@ pub struct Broadcast {
     /// Lists of jobs show the title where an upload has its file name.
     pub title: String,
     pub started_unix_ms: u64,
+    /// With this, the job only makes a video from the stream's archive.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub export: Option<Interval>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Interval {
+    pub from_unix_ms: u64,
+    /// This is exclusive.
+    pub to_unix_ms: u64,
 }
 
 /// An object in an operator's own bucket. It is kept apart from uploads, which vp may delete.

@@ -3,6 +3,10 @@
 
 use crate::ids::JobId;
 
+/// A job's rank is this minus the time of its submission. Every rank has 13 digits until the year
+/// 2255, so ranks sort correctly as text.
+pub const LAST_UNIX_MS: u64 = 9_999_999_999_999;
+
 /// Defines a function for each key, and the table from which other languages get theirs.
 #[macro_export]
 macro_rules! define_keys {
@@ -30,6 +34,8 @@ define_keys! {
     result(job: &JobId) = "jobs/{job}/result.json";
     /// Exists if somebody has asked to cancel the job.
     cancel(job: &JobId) = "jobs/{job}/cancel.json";
+    /// Asks the driver to resume a broadcast that is held. The driver deletes it.
+    retry(job: &JobId) = "jobs/{job}/retry.json";
     /// Holds the job's `Closed` record.
     closed(job: &JobId) = "jobs/{job}/closed.json";
     /// Holds the `Trace` of a job that is closed.
@@ -52,6 +58,19 @@ define_keys! {
         "deleted-retries/{owner}/{rank}-{job}-{size}";
     /// The prefix of an owner's `deleted_retry` markers.
     deleted_retries(owner: &str) = "deleted-retries/{owner}/";
+    /// A marker like `newest` for a broadcast of one stream.
+    broadcast(owner: &str, stream: &str, rank: u64, job: &JobId) =
+        "streams/{owner}/{stream}/{rank}-{job}";
+    /// The prefix of a stream's `broadcast` markers.
+    broadcasts(owner: &str, stream: &str) = "streams/{owner}/{stream}/";
+    /// The prefix of a broadcast's archive.
+    archive(job: &JobId) = "archive/{job}/";
+    /// Holds an `ArchivePart`. `part` has nine digits.
+    archive_part(job: &JobId, series: &str, part: &str) = "archive/{job}/parts/{series}/{part}";
+    /// Holds a track of a part, or the record from which files are assembled.
+    archived_video(job: &JobId, name: &str) = "archive/{job}/video/{name}";
+    /// Holds a part's rows of one output, or the record from which files are assembled.
+    archived_rows(job: &JobId, name: &str) = "archive/{job}/rows/{name}";
     /// Holds the job's `Manifest`.
     manifest(job: &JobId) = "results/{job}/manifest.json";
     /// Holds one output file.
@@ -78,7 +97,7 @@ define_keys! {
     progress(job: &JobId) = "work/{job}/progress.json";
     /// Holds a `TracePage`. The names of pages sort by time.
     trace_page(job: &JobId, page: &str) = "work/{job}/trace/{page}";
-    /// Holds a `Segment` of a broadcast. Segments are numbered from 0, without gaps.
+    /// Holds a `Segment` of a broadcast. They are numbered from 0, and deleted once archived.
     segment(job: &JobId, number: &str) = "work/{job}/segments/{number}";
     /// Holds a `Batch`.
     batch(batch: &str) = "batches/{batch}.json";
@@ -114,6 +133,8 @@ pub const JOBS: &str = "jobs/";
 pub const OPEN: &str = "open/";
 pub const NEWEST: &str = "newest/";
 pub const OWNERS: &str = "owners/";
+pub const STREAMS: &str = "streams/";
+pub const ARCHIVE: &str = "archive/";
 pub const BATCHES: &str = "batches/";
 /// Holds the `Captions` record, and exists only while captions are on.
 pub const CAPTIONS: &str = "captions/settings.json";
@@ -164,6 +185,12 @@ pub fn parse_record(key: &str) -> Option<(JobId, &str)> {
 /// Extracts the job from an [`open`] or [`newest`] marker.
 pub fn parse_marker(key: &str) -> Option<JobId> {
     key.rsplit(['/', '-']).next()?.parse().ok()
+}
+
+/// Extracts the job and the time of its submission from a [`broadcast`] marker.
+pub fn parse_ranked_marker(key: &str) -> Option<(JobId, u64)> {
+    let (rank, job) = key.rsplit('/').next()?.split_once('-')?;
+    Some((job.parse().ok()?, LAST_UNIX_MS.checked_sub(rank.parse().ok()?)?))
 }
 
 /// Extracts the job and the size in bytes from an [`owned`] or [`output_size`] marker.

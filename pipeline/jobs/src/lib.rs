@@ -4,6 +4,7 @@
 //! Readers ignore unknown fields, and a new field must be optional, so that two versions can run
 //! during a rollout.
 
+pub mod archive;
 pub mod event;
 pub mod hash;
 pub mod ids;

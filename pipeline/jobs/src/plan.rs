@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use vp_media::model::recipe::{Kind, Output};
 use vp_media::model::task::JobSpec;
 
+use crate::archive::Retention;
 use crate::ids::JobId;
 use crate::input::{BatchItem, Upload};
 use crate::location::Location;
@@ -54,12 +55,13 @@ impl From<&BatchItem> for PlannedBatch {
     }
 }
 
-/// Where tasks get their input. The variants have no field in common, so their JSON needs no tag.
+/// Where tasks get their input. Each variant has fields of its own, so its JSON needs no tag.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub enum PlannedInput {
     Upload(PlannedUpload),
     Broadcast(PlannedBroadcast),
+    Export(PlannedExport),
 }
 
 /// An upload, divided into blocks. Kafka has one record for each block.
@@ -74,18 +76,42 @@ pub struct PlannedUpload {
 }
 
 /// A broadcast, whose tasks arrive one by one in `Segment` records.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PlannedBroadcast {
     /// The id of the owner's stream.
     pub stream: String,
-    /// The number of video renditions in its ladder.
+    /// The number of video renditions, which is 0 if it keeps no video.
     pub renditions: usize,
+    /// Whether its video goes through an encoder, so that it needs cores of its own.
+    #[serde(default)]
+    pub is_encoded: bool,
     /// With rows, this much video must follow a segment before their task can run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rows_lookahead_s: Option<f64>,
     /// With a transform, this much video must follow a segment before it can be encoded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub transform_lookahead_s: Option<f64>,
+    /// That video must also have so many frames, which takes longer if they are sparse.
+    #[serde(default)]
+    pub rows_lookahead_frames: u32,
+    #[serde(default)]
+    pub transform_lookahead_frames: u32,
+    /// A part of its archive lasts about this long.
+    pub part_s: f64,
+    /// Up to this duration it becomes a recording at its end. It is 0 with a retention.
+    #[serde(default)]
+    pub max_recording_s: f64,
+    /// This applies once the stream is deleted. Until then, the stream's own does.
+    #[serde(default)]
+    pub retention: Retention,
+}
+
+/// An interval of a stream's archive.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PlannedExport {
+    pub stream: String,
+    pub from_unix_ms: u64,
+    pub to_unix_ms: u64,
 }
 
 /// The error for work that needs an upload but was given a broadcast, which is a bug in vp.
@@ -101,13 +127,13 @@ impl Plan {
     pub fn upload(&self) -> Result<&PlannedUpload, NoUpload> {
         match &self.input {
             PlannedInput::Upload(upload) => Ok(upload),
-            PlannedInput::Broadcast(_) => Err(NoUpload),
+            PlannedInput::Broadcast(_) | PlannedInput::Export(_) => Err(NoUpload),
         }
     }
 
     pub fn broadcast(&self) -> Option<&PlannedBroadcast> {
         match &self.input {
-            PlannedInput::Upload(_) => None,
+            PlannedInput::Upload(_) | PlannedInput::Export(_) => None,
             PlannedInput::Broadcast(broadcast) => Some(broadcast),
         }
     }
@@ -135,6 +161,14 @@ pub struct PlannedOutput {
     /// Only a contact sheet has columns and rows.
     pub columns: Option<u32>,
     pub rows: Option<u32>,
+}
+
+impl PlannedOutput {
+    /// Describes the MP4 of a broadcast or an export.
+    pub fn recording() -> Self {
+        let name = vp_media::live::MP4.to_owned();
+        Self { name, kind: "transcode".to_owned(), columns: None, rows: None }
+    }
 }
 
 impl From<&Output> for PlannedOutput {

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use vp_media::model::tracks::SourceTrack;
 use vp_media::model::warning::Warning;
 
+use crate::archive::ArchiveEnds;
 use crate::ids::JobId;
 use crate::input::{Broadcast, JobInput, Reference, Upload};
 use crate::keys;
@@ -14,10 +15,6 @@ use crate::live::{self, Live};
 
 /// The recipe of an upload whose metadata names none.
 pub const DEFAULT_RECIPE: &str = "web";
-
-/// A job's rank is this minus the time of its submission. Every rank has 13 digits until the year
-/// 2255, so ranks sort correctly as text.
-pub const LAST_UNIX_MS: u64 = 9_999_999_999_999;
 
 /// The record `submitted.json`, with which a job begins. The uploading client, the Lambda
 /// `register` or live ingest writes it.
@@ -89,6 +86,9 @@ impl Submitted {
             let stored_bytes = self.input.upload().map_or(0, |upload| upload.size);
             markers.push(keys::owned(owner, self.rank(), &self.job, stored_bytes));
         }
+        if let Some(Broadcast { stream, export: None, .. }) = self.input.broadcast() {
+            markers.push(keys::broadcast(owner, stream, self.rank(), &self.job));
+        }
         markers
     }
 
@@ -107,7 +107,7 @@ impl Submitted {
     }
 
     fn rank(&self) -> u64 {
-        LAST_UNIX_MS.saturating_sub(self.submitted_unix_ms)
+        keys::LAST_UNIX_MS.saturating_sub(self.submitted_unix_ms)
     }
 }
 
@@ -151,6 +151,8 @@ pub enum ReasonCode {
     Unplanned,
     /// The Lambda `publish` has not closed the job, although its result is final.
     Unclosed,
+    /// A broadcast cannot be archived or recorded. Its input stays, and `jobs retry` tries again.
+    Held,
     /// The driver has met a bug while it handled the job.
     Bug,
 }
@@ -228,6 +230,9 @@ pub struct JobResult {
     /// A broadcast has this window until it is over.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub live: Option<Live>,
+    /// Where the archive of a broadcast ends.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub archive: Option<ArchiveEnds>,
     /// The latest failures, oldest first. A job that is done can have some too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed_attempts: Vec<FailedAttempt>,
@@ -255,6 +260,7 @@ impl JobResult {
             chunks: None,
             playable_s: None,
             live: None,
+            archive: None,
             failed_attempts: Vec::new(),
             cpu_s: None,
             outputs: Vec::new(),
@@ -312,6 +318,7 @@ mod tests {
             stream: "0123456789ab".into(),
             title: "talk".into(),
             started_unix_ms: 5,
+            export: None,
         });
 
         let expected = json!({
@@ -343,6 +350,7 @@ mod tests {
             chunks: None,
             playable_s: None,
             live: None,
+            archive: None,
             failed_attempts: Vec::new(),
             cpu_s: Some(1.5),
             outputs: vec![Output {

@@ -13,6 +13,7 @@ use vp_media::model::tracks::SourceTrack;
 use vp_media::model::warning::Warning;
 use vp_media::plan::cost::TASK_OVERHEAD_S;
 
+use crate::archive::{ArchivePosition, PackRange};
 use crate::live::Durations;
 use crate::plan::Plan;
 use crate::records::{AudioSummary, Output, VideoSummary};
@@ -67,6 +68,11 @@ impl Task {
         Self::new(ASSEMBLE_TASK, 0.0, Work::Assemble)
     }
 
+    /// Creates the task that archives the segments in [`Request::pack`].
+    pub fn pack() -> Self {
+        Self::new("pack", 0.0, Work::Pack)
+    }
+
     /// Creates an unchunked task without an estimate. It works for any upload, so the driver can
     /// use it if `tasks.json` is damaged.
     pub fn unchunked() -> Self {
@@ -87,6 +93,23 @@ pub struct Request {
     /// Whether the task must fail instead of leaving out a track on which ffmpeg fails.
     #[serde(default)]
     pub needs_all_tracks: bool,
+    /// Only the task `pack` has this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pack: Option<PackRange>,
+}
+
+impl Request {
+    /// Creates the request for a first attempt at normal priority.
+    pub fn new(plan: &Plan, task: &Task) -> Self {
+        Self {
+            plan: plan.clone(),
+            task: task.clone(),
+            nice: 0,
+            dropped_renditions: 0,
+            needs_all_tracks: false,
+            pack: None,
+        }
+    }
 }
 
 /// How an attempt has ended. The driver decides by this whether to try again.
@@ -160,6 +183,9 @@ pub struct Outcome {
     /// The last task of the job sets this. If there are also `stages`, these outputs are ready,
     /// and the stages only add captions.
     pub finished: Option<Finished>,
+    /// Where the archive ends after `pack`. Without this, its `stages` must run before it can.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub archive: Option<ArchivePosition>,
 }
 
 /// The fields of the `JobResult` of a job that is done.
@@ -210,6 +236,15 @@ pub struct Segment {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rows: Option<Task>,
     pub durations: Durations,
+    /// How many frames the publisher has sent for it.
+    #[serde(default)]
+    pub frames: u64,
+    /// Whether its video is archived, which it is not while the owner's quota is full.
+    #[serde(default)]
+    pub is_recorded: bool,
+    /// Whether the owner's quota is full or nearly so.
+    #[serde(default)]
+    pub is_quota_low: bool,
     /// Sentences for the user about what the publisher sends.
     pub notes: Vec<String>,
 }

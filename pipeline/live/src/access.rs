@@ -175,12 +175,12 @@ impl Access {
             return Ok(false);
         }
 
-        // A count that takes too long is left to the broadcast, which repeats it when it begins.
-        let Ok(result) = timeout(QUOTA_TIMEOUT, Box::pin(self.quota.check(stream))).await else {
+        // A count that takes too long must not keep out a camera.
+        let count = Box::pin(self.quota.has_too_many_jobs(stream));
+        if !timeout(QUOTA_TIMEOUT, count).await.unwrap_or(Ok(false))? {
             return Ok(true);
-        };
-        let Some(limit) = result? else { return Ok(true) };
-        self.streams.notify(stream, &Notice::RefusedAtLimit(limit)).await;
+        }
+        self.streams.notify(stream, &Notice::TooManyJobs).await;
         Ok(false)
     }
 
@@ -212,7 +212,7 @@ pub mod tests {
     use vp_jobs::records::Submitted;
     use vp_jobs::{JobId, keys};
     use vp_store::Store;
-    use vp_store::web::{keys as web_keys, quota::Limit};
+    use vp_store::web::{keys as web_keys, quota, quota::Level};
     use vp_testkit::{program::Program, s3};
 
     use super::*;
@@ -247,15 +247,13 @@ pub mod tests {
             let store = ObjectStore::new(&Session::load(endpoints).await);
             store.create_bucket(BUCKET).await.unwrap();
 
-            let quota = Quota {
-                store: Store {
-                    objects: store.clone(),
-                    uploads: BUCKET.to_owned(),
-                    results: BUCKET.to_owned(),
-                    cluster: None,
-                },
-                streams: Streams::new(store.clone(), BUCKET.to_owned()),
+            let buckets = Store {
+                objects: store.clone(),
+                uploads: BUCKET.to_owned(),
+                results: BUCKET.to_owned(),
+                cluster: None,
             };
+            let quota = Quota::new(buckets, Streams::new(store.clone(), BUCKET.to_owned()));
             let fixture = Self {
                 server: Some(server),
                 ip,
@@ -310,8 +308,11 @@ pub mod tests {
             self.connect(key_sha256).await
         }
 
-        async fn check_quota(&self) -> Option<Limit> {
-            Box::pin(self.access.quota.check(&self.stream)).await.unwrap()
+        async fn read_level(&self) -> Level {
+            let Quota { store, streams, .. } = &self.access.quota;
+            let limits = streams.read_limits().await.unwrap();
+            let job_bytes = quota::measure_jobs(store, &streams.web, "ada").await.unwrap();
+            quota::read_level(&streams.web, "ada", &limits, job_bytes).await.unwrap()
         }
     }
 
@@ -397,7 +398,7 @@ pub mod tests {
 
     #[tokio::test]
     #[ignore = "needs the S3 server: run make test"]
-    async fn the_limits_count_originals_results_uploads_and_running_broadcasts() {
+    async fn the_limits_count_originals_results_uploads_and_archives() {
         let mut fixture = Fixture::start().await;
         fixture.open_job("eve/1/other.mp4", 5000).await;
         fixture.open_job("ada/1/open.mp4", 1000).await;
@@ -405,14 +406,7 @@ pub mod tests {
         fixture.store.delete(BUCKET, &keys::open(&done)).await.unwrap();
         fixture.put(&keys::output_size("ada", 1, &done, 100), Value::Null).await;
 
-        let broadcast = Broadcast {
-            owner: "ada".into(),
-            stream: ID.into(),
-            title: "talk".into(),
-            started_unix_ms: 1,
-        };
-        let broadcast = fixture.register(Submitted::from_broadcast(broadcast)).await;
-        fixture.put(&keys::artifact(&broadcast, "four-bytes"), json!(1234)).await;
+        fixture.put(&web_keys::archive_usage("ada"), json!({"bytes": 4})).await;
 
         fixture.put("ada/1/open.mp4", Value::Null).await;
         let reservations = json!([
@@ -423,22 +417,32 @@ pub mod tests {
         fixture.put(&web_keys::reservations("ada"), json!({"reservations": reservations})).await;
 
         for (user, limits, expected) in [
-            (json!({}), json!({"quota_gb": 0}), None),
-            (json!({"quota_bytes": null}), json!({"open_jobs": 3}), None),
-            (json!({}), json!({"open_jobs": 2}), Some(Limit::OpenJobs)),
-            (json!({"quota_bytes": 1335}), json!({}), None),
-            (json!({"quota_bytes": 1334}), json!({}), Some(Limit::Storage)),
+            (json!({}), json!({"quota_gb": 0}), Level::Fine),
+            (json!({"quota_bytes": 2000}), json!({}), Level::Fine),
+            (json!({"quota_bytes": 1335}), json!({}), Level::Low),
+            (json!({"quota_bytes": 1334}), json!({"open_jobs": 3}), Level::Full),
         ] {
             fixture.put(&web_keys::user("ada"), user.clone()).await;
             fixture.put(web_keys::SETTINGS, json!({"limits": limits})).await;
-            assert_eq!(fixture.check_quota().await, expected, "{user} {limits}");
+            assert_eq!(fixture.read_level().await, expected, "{user} {limits}");
         }
 
-        assert!(!fixture.connect("right").await);
-        let mut watch = fixture.access.quota.watch(fixture.stream.clone());
-        while watch.poll().is_none() {
+        assert!(fixture.connect("right").await, "a full quota stops only the recording");
+        let watch = fixture.access.quota.watch("ada".to_owned());
+        while watch.level() != Level::Full {
             tokio::task::yield_now().await;
         }
-        assert_eq!(watch.poll(), Some(Limit::Storage));
+
+        fixture.put(web_keys::SETTINGS, json!({"limits": {"open_jobs": 2}})).await;
+        assert!(!fixture.connect("right").await);
+        let broadcast = Broadcast {
+            owner: "ada".into(),
+            stream: ID.into(),
+            title: "talk".into(),
+            started_unix_ms: 1,
+            export: None,
+        };
+        fixture.register(Submitted::from_broadcast(broadcast)).await;
+        assert!(fixture.connect("right").await, "a publisher returns to its broadcast");
     }
 }

@@ -5,18 +5,23 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use vp_common::clock::{moment, unix_ms};
-use vp_jobs::records::Submitted;
+use vp_common::clock::unix_ms;
+use vp_jobs::records::{JobResult, Submitted};
 use vp_jobs::tasks::Segment;
 use vp_jobs::{Plan, Recipe, input, keys};
 use vp_kafka::Block;
 use vp_media::BadVideo;
-use vp_media::live::{self, ChunkBatch, Timeline};
+use vp_media::live::{self, ChunkBatch, Recording, Timeline};
 use vp_media::model::losses::{Loss, Losses};
+use vp_media::model::recipe::LiveVideo;
+use vp_store::archive::write_title;
+use vp_store::web::quota::Level;
 use vp_store::web::streams::{StreamOptions, StreamPath};
 use vp_transcode::Failure;
+use vp_transcode::live::Archiving;
 use vp_transcode::planning::BLOCK_BYTES;
 
+use crate::notice::Notice;
 use crate::quota::QuotaWatch;
 use crate::services::Services;
 
@@ -40,6 +45,8 @@ pub struct Broadcast {
     may_be_stale: bool,
     next_block: u64,
     pub quota: QuotaWatch,
+    /// Why browsers may not play the newest video, if it is copied.
+    pub unplayable_reason: Option<String>,
 }
 
 impl Broadcast {
@@ -52,15 +59,12 @@ impl Broadcast {
         started_unix_ms: u64,
         first_recording: &[u8],
     ) -> Result<Self, Failure> {
-        // The title serves as a file name.
-        let name = options.name.replace('/', " ");
-        let start_time = moment(started_unix_ms);
-        let start_minute = &start_time[.."YYYY-MM-DD hh:mm".len()];
         let mut submitted = Submitted::from_broadcast(input::Broadcast {
             owner: stream.owner.clone(),
             stream: stream.id.clone(),
-            title: format!("{name}, {start_minute} UTC"),
+            title: write_title(&options.name, started_unix_ms),
             started_unix_ms,
+            export: None,
         });
 
         let mut recipe = live::recipe();
@@ -71,8 +75,16 @@ impl Broadcast {
             recipe = own_recipe;
         }
 
-        let plan = services.transcoder.begin_broadcast(submitted, recipe, first_recording).await?;
-        Self::open(services, stream, plan).await
+        let limits = services.streams.read_running_limits().await;
+        let limits = limits.map_err(|error| Failure::Interrupted(error.to_string()))?;
+        let archiving = Archiving {
+            part_s: limits.part_s.into(),
+            max_recording_s: 3600.0 * limits.recording_hours,
+            retention: options.retention(),
+        };
+        let plan =
+            services.transcoder.begin_broadcast(submitted, recipe, archiving, first_recording);
+        Self::open(services, stream, plan.await?).await
     }
 
     /// Finds the broadcasts that an earlier process has left open.
@@ -114,12 +126,15 @@ impl Broadcast {
             unreported: Losses::default(),
             may_be_stale: false,
             next_block: 0,
-            quota: services.quota.watch(stream.clone()),
+            quota: services.quota.watch(stream.owner.clone()),
+            unplayable_reason: None,
         })
     }
 
-    pub fn duration_s(&self) -> f64 {
-        self.timeline.as_ref().map_or(0.0, Timeline::duration_s)
+    pub fn check_playability(&mut self, recording: &Recording) {
+        if self.plan.spec.recipe.live_video == LiveVideo::Copy {
+            self.unplayable_reason = recording.explain_unplayable();
+        }
     }
 
     pub fn has_ended(&self) -> bool {
@@ -132,7 +147,7 @@ impl Broadcast {
         let bucket = &self.services.results_bucket;
         let job = &self.plan.job;
 
-        let is_closed = store.list(bucket, &keys::open(job)).await?.is_empty();
+        let is_closed = store.find(bucket, &keys::open(job)).await?.is_none();
         Ok(is_closed || store.find(bucket, &keys::cancel(job)).await?.is_some())
     }
 
@@ -183,9 +198,24 @@ impl Broadcast {
             )?);
         }
 
+        self.annotate(&mut segments);
         self.uncommitted.extend(segments);
         self.timeline = Some(timeline);
         Ok(())
+    }
+
+    fn annotate(&self, segments: &mut [Segment]) {
+        let level = self.quota.level();
+        for segment in segments {
+            segment.is_recorded = level != Level::Full;
+            segment.is_quota_low = level != Level::Fine;
+            segment.notes.extend(self.unplayable_reason.clone());
+            match level {
+                Level::Fine => {}
+                Level::Low => segment.notes.push(Notice::QuotaLow.to_string()),
+                Level::Full => segment.notes.push(Notice::QuotaFull.to_string()),
+            }
+        }
     }
 
     /// Extends the broadcast by its last chunks.
@@ -213,7 +243,9 @@ impl Broadcast {
     /// number, this one counts its own segments as lost and continues after those of the other.
     pub async fn commit_segments(&mut self) -> anyhow::Result<()> {
         while let Some(segment) = self.uncommitted.front() {
-            if self.services.transcoder.add_segment(&self.plan.job, segment).await? {
+            if !self.is_archived(segment).await?
+                && self.services.transcoder.add_segment(&self.plan.job, segment).await?
+            {
                 self.uncommitted.pop_front();
                 self.unreported = Losses::default();
                 continue;
@@ -223,7 +255,7 @@ impl Broadcast {
             // A process that was ending the broadcast leaves it to the one that has the publisher.
             if self.timeline.is_some() {
                 let mut dropped = Losses::default();
-                dropped.add(Loss::FramesDuringTakeover, self.count_uncommitted_frames()?);
+                dropped.add(Loss::FramesDuringTakeover, self.count_uncommitted_frames());
                 self.reread_timeline().await?;
                 self.add_losses(&dropped);
             }
@@ -232,13 +264,19 @@ impl Broadcast {
         Ok(())
     }
 
+    /// The records of archived segments are deleted, so after a long pause of this process a number
+    /// can be free although another one has used it.
+    async fn is_archived(&self, segment: &Segment) -> anyhow::Result<bool> {
+        let key = keys::result(&self.plan.job);
+        let result = self.services.store.read_intact(&self.services.results_bucket, &key).await?;
+        let archive = result.and_then(|result: JobResult| result.archive).unwrap_or_default();
+        Ok(vp_transcode::live::require_chunk(segment)?.number < archive.video.segment)
+    }
+
     /// Counts the publisher's frames that have been appended, but are in no committed segment.
-    fn count_uncommitted_frames(&self) -> Result<u64, Failure> {
-        let mut frames = self.timeline.as_ref().map_or(0, Timeline::count_pending_frames);
-        for segment in &self.uncommitted {
-            frames += vp_transcode::live::require_chunk(segment)?.received_frames;
-        }
-        Ok(frames)
+    fn count_uncommitted_frames(&self) -> u64 {
+        let pending_frames = self.timeline.as_ref().map_or(0, Timeline::count_pending_frames);
+        pending_frames + self.uncommitted.iter().map(|segment| segment.frames).sum::<u64>()
     }
 }
 
@@ -262,7 +300,7 @@ mod tests {
     use std::fs;
 
     use vp_kafka::Kafka;
-    use vp_media::live::{Arrival, Recording};
+    use vp_media::live::Arrival;
     use vp_media::model::live_chunk::LiveChunk;
     use vp_store::transcoder::create_transcoder;
     use vp_transcode::live::build_segments;
@@ -347,7 +385,7 @@ mod tests {
         }
 
         let chunk = commit_recording(&mut new, 200.0).await;
-        let expected = one_takeover_with(Loss::FramesDuringTakeover, 2 * chunk.received_frames);
+        let expected = one_takeover_with(Loss::FramesDuringTakeover, 2 * chunk.sent.count);
         assert_eq!(chunk.totals.losses, expected);
         assert_eq!(new.unreported, Losses::default());
     }

@@ -20,7 +20,7 @@ struct Request {
     body: String,
 }
 
-/// Serves one client H.264 with G.711 in real time, and then hangs up. Returns the camera's URL.
+/// Serves one client H.265 with G.711 in real time, and then hangs up. Returns the camera's URL.
 pub async fn start(address: SocketAddr) -> String {
     let encoder_listener = TcpListener::bind(address).await.unwrap();
     let client_listener = TcpListener::bind(address).await.unwrap();
@@ -29,7 +29,8 @@ pub async fn start(address: SocketAddr) -> String {
     let mut command = Command::new("ffmpeg");
     command.args(["-v", "error", "-re", "-f", "lavfi", "-i", VIDEO]);
     command.args(["-re", "-f", "lavfi", "-i", AUDIO, "-c:a", "pcm_alaw"]);
-    command.args(["-c:v", "libx264", "-tune", "zerolatency", "-threads", "1", "-g", "10"]);
+    command.args(["-c:v", "libx265", "-tune", "zerolatency", "-preset", "ultrafast"]);
+    command.args(["-x265-params", "keyint=10:open-gop=0:repeat-headers=1:log-level=error"]);
     command.args(["-rtsp_transport", "tcp", "-f", "rtsp", &format_url(&encoder_listener)]);
     let mut ffmpeg = command.stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap();
 

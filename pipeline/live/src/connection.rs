@@ -11,8 +11,8 @@ use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, copy, sink};
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
-use tokio::sync::{Notify, mpsc};
-use tokio::time::timeout;
+use tokio::sync::{Notify, mpsc, watch};
+use tokio::time::{Instant, timeout};
 use vp_media::live::Protocol;
 use vp_receiver::report::Report;
 use vp_sandbox::{Profile, ReadOnly};
@@ -62,6 +62,7 @@ pub struct Status {
     /// Who has closed the connection, and when.
     pub closed: OnceLock<(Closed, SystemTime)>,
     pub lost_packets: AtomicU64,
+    pub last_media_at: watch::Receiver<Instant>,
 }
 
 /// A connection that is admitted.
@@ -130,18 +131,20 @@ impl Receiver {
 
     /// Passes the media on from now on, until the connection ends.
     pub fn into_connection(mut self) -> Connection {
+        let (media_clock, last_media_at) = watch::channel(Instant::now());
         let status = Arc::new(Status {
             publisher: Publisher::new(self.address.to_string()),
             opened_at: self.opened_at,
             closed: OnceLock::new(),
             lost_packets: AtomicU64::new(0),
+            last_media_at,
         });
         let (queue, reports) = mpsc::channel(QUEUED_REPORTS);
         let connection = Connection { protocol: self.protocol, reports, status: status.clone() };
 
         tokio::spawn(async move {
             let closed = tokio::select! {
-                closed = self.forward(&queue, &status) => closed,
+                closed = self.forward(&queue, &status, &media_clock) => closed,
                 () = status.publisher.disconnect.notified() => Closed::ByServer,
             };
             status.closed.get_or_init(|| (closed, SystemTime::now()));
@@ -151,14 +154,23 @@ impl Receiver {
         connection
     }
 
-    async fn forward(&mut self, queue: &mpsc::Sender<Report>, status: &Status) -> Closed {
+    async fn forward(
+        &mut self,
+        queue: &mpsc::Sender<Report>,
+        status: &Status,
+        media_clock: &watch::Sender<Instant>,
+    ) -> Closed {
         while let Ok(Some(report)) = timeout(STALL_TIMEOUT, self.read_report()).await {
             match report {
                 Report::End => return Closed::ByPublisher,
                 Report::LostPackets(count) => {
                     status.lost_packets.fetch_add(count.into(), Ordering::Relaxed);
                 }
+                Report::Waiting => {
+                    media_clock.send_replace(Instant::now());
+                }
                 report => {
+                    media_clock.send_replace(Instant::now());
                     if queue.send(report).await.is_err() {
                         break;
                     }

@@ -68,6 +68,7 @@ async fn main() -> anyhow::Result<()> {
     let health = TcpListener::bind(addresses.health).await.context("binding the HTTP port")?;
     let server = axum::serve(health, Router::new().route("/healthz", get("ok\n"))).into_future();
     tokio::spawn(services.kafka.clone().warm_up());
+    tokio::spawn(services.quota.clone().keep_archives());
 
     let mut terminate = signal(SignalKind::terminate())?;
     let run_channels = async {

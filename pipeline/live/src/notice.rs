@@ -3,16 +3,6 @@
 
 use std::fmt;
 
-use vp_media::model::time::format_duration;
-use vp_store::web::quota::Limit;
-
-fn explain(limit: Limit) -> &'static str {
-    match limit {
-        Limit::Storage => "your quota is full. Delete videos, or discard unfinished uploads",
-        Limit::OpenJobs => "you have too many videos in progress. Wait until one is done",
-    }
-}
-
 /// Something that has happened to a publisher or a broadcast. A stream shows only its latest one.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Notice {
@@ -22,7 +12,12 @@ pub enum Notice {
 
     WrongKey,
     SecondPublisher,
-    RefusedAtLimit(Limit),
+    TooManyJobs,
+
+    QuotaLow,
+    QuotaFull,
+    /// Browsers may not play the copied video, for this reason.
+    Unplayable(String),
 
     /// One recording is left out for this reason, but the publisher stays connected.
     RecordingSkipped(String),
@@ -30,16 +25,13 @@ pub enum Notice {
     UnusableInput(String),
     NoKeyframe,
     ConnectionBroken,
+    Superseded,
     Overloaded,
     Restarting,
 
     Closing,
     KeyReplaced,
     JobAborted,
-    EndedAtLimit(Limit),
-    EndedAtMaxDuration {
-        max_duration_s: f64,
-    },
 }
 
 impl Notice {
@@ -68,13 +60,14 @@ impl fmt::Display for Notice {
                 "The publisher was disconnected, because the server was restarted for maintenance."
             }
             Self::NoKeyframe => {
-                "The publisher was disconnected. It sent no keyframe for 20 s or 64 MB. Set the \
+                "The publisher was disconnected. It sent no keyframe for 2 min or 64 MB. Set the \
                  interval to 2 s."
             }
             Self::ConnectionBroken => {
                 "The connection was closed, because the publisher sent nothing for 10 s, or \
                  something invalid such as a new track. What it sent after that is lost."
             }
+            Self::Superseded => "A connection had gone silent, so a new one has replaced it.",
             Self::Overloaded => {
                 "The publisher was disconnected, because the cluster cannot take in the stream \
                  now. What has arrived is kept."
@@ -90,16 +83,17 @@ impl fmt::Display for Notice {
             Self::UnusableInput(reason) => {
                 return write!(f, "The publisher was disconnected. {reason}");
             }
-            Self::RefusedAtLimit(limit) => {
-                return write!(f, "The broadcast was refused, because {}.", explain(*limit));
+            Self::TooManyJobs => {
+                "The broadcast was refused, because you have too many videos in progress. Wait \
+                 until one is done."
             }
-            Self::EndedAtLimit(limit) => {
-                return write!(f, "The broadcast has ended, because {}.", explain(*limit));
+            Self::QuotaLow => {
+                "Your quota is nearly full. Delete videos, or the stream will not be recorded."
             }
-            Self::EndedAtMaxDuration { max_duration_s } => {
-                let limit = format_duration(*max_duration_s);
-                return write!(f, "The broadcast has ended at its limit of {limit}.");
+            Self::QuotaFull => {
+                "Your quota is full, so the stream is not recorded. Delete videos to resume that."
             }
+            Self::Unplayable(reason) => reason,
         })
     }
 }

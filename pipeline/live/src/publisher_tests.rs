@@ -18,9 +18,10 @@ use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::{ServerConfig, pki_types::PrivateKeyDer};
 use vp_common::role::Role;
+use vp_jobs::archive::Retention;
 use vp_jobs::records::Submitted;
 use vp_jobs::{hash, input};
-use vp_media::live::{self, Recording, Timeline};
+use vp_media::live::{self, AudioMode, Recording, Timeline};
 use vp_media::model::losses::Losses;
 use vp_receiver::report::Report;
 use vp_sandbox::ReadOnly;
@@ -28,6 +29,7 @@ use vp_store::transcoder::create_transcoder;
 use vp_store::web::keys;
 use vp_testkit::processes::{self, Signal};
 use vp_testkit::wait_until;
+use vp_transcode::live::Archiving;
 
 use crate::access::Access;
 use crate::access::tests::{BUCKET, Fixture, ID, PASSPHRASE};
@@ -149,9 +151,13 @@ impl Ingest {
             stream: ID.into(),
             title: "camera".into(),
             started_unix_ms: 0,
+            export: None,
         });
         let transcoder = create_transcoder(self.fixture.store.clone(), BUCKET.to_owned());
-        let begin = transcoder.begin_broadcast(submitted, live::recipe(), first_recording);
+        let archiving =
+            Archiving { part_s: 60.0, max_recording_s: 60.0, retention: Retention::default() };
+        let begin =
+            transcoder.begin_broadcast(submitted, live::recipe(), archiving, first_recording);
         let plan = Box::pin(begin).await.unwrap();
         transcoder.read_timeline(&plan).await.unwrap().unwrap()
     }
@@ -195,7 +201,7 @@ fn publish(url: &str, options: &[&str]) -> Child {
 
 /// Starts the command that the documentation gives for an RTSP camera, without its restart loop.
 fn relay(camera_url: &str, stream_url: &str) -> Child {
-    const LAST_ARGUMENT: &str = "\"$url\"";
+    const LAST_ARGUMENT: &str = "\"$srt_url\"";
     let page = fs::read_to_string(vp_testkit::repository().join("docs/using/live.md")).unwrap();
     let page = page.replace("\\\n", " ");
     let line = page.lines().find(|line| line.contains("-i \"$camera\""));
@@ -204,7 +210,7 @@ fn relay(camera_url: &str, stream_url: &str) -> Child {
 
     let mut shell = Command::new("sh");
     shell.arg("-c").arg(format!("exec ffmpeg -v error {arguments}{LAST_ARGUMENT}"));
-    shell.env("camera", camera_url).env("url", stream_url);
+    shell.env("camera", camera_url).env("srt_url", stream_url);
     shell.stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap()
 }
 
@@ -299,7 +305,10 @@ async fn the_server_can_disconnect_a_publisher() {
     for url in [ingest.srt_url(&format!("passphrase={PASSPHRASE}")), ingest.rtmp_url()] {
         let publisher = publish(&url, &[]);
         let mut admitted = ingest.admit().await;
-        assert_eq!(admitted.connection.reports.recv().await, Some(Report::NewFile));
+        assert_eq!(
+            admitted.connection.reports.recv().await,
+            Some(Report::NewFile(AudioMode::Copy))
+        );
 
         admitted.connection.status.publisher.disconnect();
         read_media(&mut admitted).await;
@@ -362,10 +371,53 @@ async fn a_hostile_connection_or_a_crashed_receiver_ends_only_itself() {
 
 #[tokio::test]
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn g711_is_recorded_although_the_video_begins_long_after_it() {
+    let mut ingest = Ingest::start().await;
+    let mut ffmpeg = Command::new("ffmpeg");
+    ffmpeg.args(["-v", "error", "-f", "lavfi", "-i", "sine=r=8000:d=33"]);
+    ffmpeg.args(["-itsoffset", "30", "-f", "lavfi", "-i", "testsrc2=size=160x90:d=3"]);
+    ffmpeg.args(["-c:a", "pcm_alaw", "-c:v", "libx264", "-preset", "ultrafast"]);
+    ffmpeg.args(["-fps_mode", "passthrough", "-f", "flv", &ingest.rtmp_url()]);
+    let _publisher = ffmpeg.stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap();
+
+    let connection = ingest.admit().await.connection;
+    let recorder = ingest.record(connection).await;
+    let recording = fs::read(recorder.find_oldest_file().unwrap()).unwrap();
+    let mut timeline = ingest.begin_broadcast(&recording).await;
+    let arrival = live::Arrival { connected_unix_s: 0.0, completed_unix_s: 33.0 };
+    let batch = timeline.append(Recording::parse(&recording).unwrap(), arrival).unwrap();
+
+    assert_eq!(batch.notes, [""; 0]);
+    assert_eq!(batch.chunks.last().unwrap().totals.losses, Losses::default());
+    assert_eq!(batch.chunks.iter().map(|chunk| chunk.sent.count).sum::<u64>(), 75);
+    assert_eq!(timeline.duration_s().round(), 33.0);
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn a_publisher_is_silent_only_once_it_has_stopped_sending() {
+    let mut ingest = Ingest::start().await;
+    let publisher = publish(&ingest.rtmp_url(), &[]);
+    let connection = ingest.admit().await.connection;
+
+    let observe = async {
+        let recorder = Recorder::start(connection, &ingest.path("recordings")).unwrap();
+        let is = async |is_silent| (recorder.is_silent().await == is_silent).then_some(());
+        wait_until("it sends", DEADLINE, async || is(false).await).await;
+
+        processes::signal(publisher.id().unwrap().cast_signed(), Signal::SIGSTOP);
+        wait_until("it is silent", DEADLINE, async || is(true).await).await;
+        assert_eq!(recorder.closed(), None);
+    };
+    LocalSet::new().run_until(observe).await;
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
 async fn a_camera_that_is_relayed_as_documented_loses_nothing() {
     let mut ingest = Ingest::start().await;
     let camera_url = camera::start((ingest.fixture.ip, 0).into()).await;
-    let publisher = relay(&camera_url, &ingest.rtmp_url());
+    let publisher = relay(&camera_url, &ingest.srt_url(&format!("passphrase={PASSPHRASE}")));
     let connection = ingest.admit().await.connection;
     let recorder = ingest.record(connection).await;
     assert!(succeeds(publisher).await);
@@ -387,7 +439,7 @@ async fn a_camera_that_is_relayed_as_documented_loses_nothing() {
 
     let chunks: Vec<_> = batches.iter().flat_map(|batch| &batch.chunks).collect();
     assert_eq!(chunks.last().unwrap().totals.losses, Losses::default());
-    assert_eq!(chunks.iter().map(|chunk| chunk.received_frames).sum::<u64>(), camera::FRAMES);
+    assert_eq!(chunks.iter().map(|chunk| chunk.sent.count).sum::<u64>(), camera::FRAMES);
     // There would be a note if the audio were missing.
     assert_eq!(batches.iter().find_map(|batch| batch.notes.first()), None);
     assert!(lead_s > 3.0, "the test has lost its burst: the lead is only {lead_s} s");

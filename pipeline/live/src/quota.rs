@@ -1,70 +1,119 @@
-//! Applies a user's quota and limit of open jobs to broadcasts.
+//! Applies a user's quota and limit of open jobs to broadcasts, and has the archives looked after.
 
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 use vp_aws::s3::StoreError;
+use vp_common::clock::unix_ms;
 use vp_store::Store;
-use vp_store::web::quota::{Limit, check_broadcast};
+use vp_store::archive::Keeper;
+use vp_store::web::quota::{self, Level};
+use vp_store::web::settings::UserLimits;
 use vp_store::web::streams::StreamPath;
 
 use crate::streams::Streams;
 
-const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// An owner's jobs are counted this often while there is room, because there can be many.
+const COUNT_JOBS_INTERVAL: Duration = Duration::from_secs(600);
+/// Without a broadcast or an expiry, the archives change only if somebody deletes a job.
+const IDLE_KEEPER_INTERVAL: Duration = Duration::from_secs(300);
 
 #[derive(Clone)]
 pub struct Quota {
     pub store: Store,
     pub streams: Streams,
+    broadcast_began: Arc<Notify>,
 }
 
-/// Checks the limits of a broadcast until it is dropped. That happens in a task of its own, because
-/// a long broadcast has many thousand objects to list.
-#[derive(Default)]
+/// Follows an owner's quota in a task of its own, until it is dropped.
 pub struct QuotaWatch {
-    task: JoinSet<Limit>,
-    reached: Option<Limit>,
+    _task: JoinSet<()>,
+    level: watch::Receiver<Level>,
 }
 
 impl QuotaWatch {
-    /// Returns the limit that the owner has reached, if any, without waiting for a check.
-    pub fn poll(&mut self) -> Option<Limit> {
-        if let Some(Ok(limit)) = self.task.try_join_next() {
-            self.reached = Some(limit);
-        }
-        self.reached
+    pub fn level(&self) -> Level {
+        *self.level.borrow()
     }
 }
 
 impl Quota {
-    /// Checks at once and then every minute, until a limit is reached.
-    pub fn watch(&self, stream: StreamPath) -> QuotaWatch {
-        let quota = self.clone();
-        let mut watch = QuotaWatch::default();
-        watch.task.spawn(async move {
-            loop {
-                match Box::pin(quota.check_running(&stream)).await {
-                    Ok(Some(limit)) => return limit,
-                    Ok(None) => {}
-                    Err(error) => tracing::warn!(%stream, %error, "quota not checked"),
-                }
-                tokio::time::sleep(CHECK_INTERVAL).await;
-            }
-        });
-        watch
+    pub fn new(store: Store, streams: Streams) -> Self {
+        Self { store, streams, broadcast_began: Arc::default() }
     }
 
-    /// Returns the limit that forbids a broadcast on this stream, if any.
+    /// Checks at once, and then as often as the archive grows by a part.
+    pub fn watch(&self, owner: String) -> QuotaWatch {
+        self.broadcast_began.notify_one();
+        let (sender, level) = watch::channel(Level::Fine);
+        let quota = self.clone();
+
+        let mut task = JoinSet::new();
+        task.spawn(async move {
+            let mut counted = None;
+            loop {
+                match Box::pin(quota.read_level(&owner, &mut counted)).await {
+                    Ok(level) => drop(sender.send(level)),
+                    Err(error) => tracing::warn!(owner, %error, "quota not checked"),
+                }
+                sleep(quota.read_part_duration().await).await;
+            }
+        });
+        QuotaWatch { _task: task, level }
+    }
+
+    /// `counted` has the bytes of the owner's jobs, and when they were counted.
+    async fn read_level(
+        &self,
+        owner: &str,
+        counted: &mut Option<(u64, Instant)>,
+    ) -> Result<Level, StoreError> {
+        let web = &self.streams.web;
+        let limits = self.streams.read_running_limits().await?;
+        if let Some((job_bytes, counted_at)) = *counted
+            && counted_at.elapsed() < COUNT_JOBS_INTERVAL
+        {
+            // The owner may have deleted jobs, so a full quota is never judged by an old count.
+            let level = quota::read_level(web, owner, &limits, job_bytes).await?;
+            if level != Level::Full {
+                return Ok(level);
+            }
+        }
+
+        let job_bytes = quota::measure_jobs(&self.store, web, owner).await?;
+        *counted = Some((job_bytes, Instant::now()));
+        quota::read_level(web, owner, &limits, job_bytes).await
+    }
+
+    /// Returns whether the owner has too many open jobs for a broadcast on this stream.
     ///
     /// # Errors
     /// S3 is unavailable, or a damaged record leaves the limits unknown.
-    pub async fn check(&self, stream: &StreamPath) -> Result<Option<Limit>, StoreError> {
+    pub async fn has_too_many_jobs(&self, stream: &StreamPath) -> Result<bool, StoreError> {
         let limits = self.streams.read_limits().await?;
-        check_broadcast(&self.store, &self.streams.web, stream, &limits).await
+        quota::has_too_many_jobs(&self.store, &self.streams.web, stream, &limits).await
     }
 
-    async fn check_running(&self, stream: &StreamPath) -> Result<Option<Limit>, StoreError> {
-        let limits = self.streams.read_running_limits().await?;
-        check_broadcast(&self.store, &self.streams.web, stream, &limits).await
+    /// Deletes expired parts and sums up the archives, until the process ends.
+    pub async fn keep_archives(self) {
+        let mut keeper = Keeper::new(self.store.clone(), self.streams.web.clone());
+        loop {
+            let due_unix_ms = Box::pin(keeper.run_round(unix_ms())).await.unwrap_or_else(|error| {
+                tracing::warn!(%error, "archives not looked after");
+                0
+            });
+            sleep(self.read_part_duration().await).await;
+
+            let idle = Duration::from_millis(due_unix_ms.saturating_sub(unix_ms()));
+            let _ = timeout(idle.min(IDLE_KEEPER_INTERVAL), self.broadcast_began.notified()).await;
+        }
+    }
+
+    async fn read_part_duration(&self) -> Duration {
+        let limits = self.streams.read_running_limits().await;
+        Duration::from_secs(limits.unwrap_or_else(|_| UserLimits::default()).part_s.into())
     }
 }

@@ -12,7 +12,8 @@ use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStderr, ChildStdin, Command};
 use tokio::task::{JoinHandle, spawn_local};
-use vp_media::live::{self, Arrival, Protocol};
+use tokio::time::timeout_at;
+use vp_media::live::{self, Arrival};
 use vp_media::model::losses::{Loss, Losses};
 use vp_receiver::report::Report;
 
@@ -24,6 +25,8 @@ use crate::notice::Notice;
 const INITIAL_RUNS: u64 = 5;
 /// ffmpeg only copies packets, so it hangs if it needs this long to read some or to exit.
 const HANG_TIMEOUT: Duration = Duration::from_secs(60);
+/// Even a camera without audio sends a frame each second.
+const SILENT_AFTER: Duration = Duration::from_millis(1500);
 
 pub struct Recorder {
     /// It is `None` once all files are complete.
@@ -47,6 +50,13 @@ impl Recorder {
     /// Who has closed the connection, or `None` while it is open.
     pub fn closed(&self) -> Option<Closed> {
         self.status.closed.get().map(|(closed, _)| *closed)
+    }
+
+    /// Returns whether the publisher has gone silent. That takes a moment only if it is.
+    pub async fn is_silent(&self) -> bool {
+        let mut last_media_at = self.status.last_media_at.clone();
+        let deadline = *last_media_at.borrow_and_update() + SILENT_AFTER;
+        !matches!(timeout_at(deadline, last_media_at.changed()).await, Ok(Ok(())))
     }
 
     /// Checks whether the recorder has ended, without waiting. A failure is returned only once.
@@ -134,13 +144,15 @@ async fn feed(
     let mut runs = 0;
     while let Some(report) = connection.reports.recv().await {
         match report {
-            Report::NewFile => {
+            Report::NewFile(audio_mode) => {
                 if let Some(ffmpeg) = running.take() {
                     ffmpeg.finish().await?;
                 }
                 let age = connection.status.opened_at.elapsed().unwrap_or_default();
                 ensure!(runs < INITIAL_RUNS + age.as_secs(), "Its format changes too often.");
-                *running = Some(Ffmpeg::start(connection.protocol, runs, directory)?);
+                let arguments =
+                    live::build_recorder_arguments(connection.protocol, audio_mode, runs);
+                *running = Some(Ffmpeg::start(arguments, directory)?);
                 runs += 1;
             }
             Report::Media(bytes) => {
@@ -163,9 +175,9 @@ struct Ffmpeg {
 }
 
 impl Ffmpeg {
-    fn start(protocol: Protocol, run: u64, directory: &Path) -> anyhow::Result<Self> {
+    fn start(arguments: Vec<String>, directory: &Path) -> anyhow::Result<Self> {
         let mut command = Command::from(vp_sandbox::command("ffmpeg", directory)?);
-        command.args(live::build_recorder_arguments(protocol, run)).kill_on_drop(true);
+        command.args(arguments).kill_on_drop(true);
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
 
         let mut child = command.spawn().context("ffmpeg cannot be started")?;

@@ -42,7 +42,7 @@ impl Services {
             results: results_bucket.clone(),
             cluster: Some(cluster_bucket.clone()),
         };
-        let quota = Quota { store: buckets, streams: streams.clone() };
+        let quota = Quota::new(buckets, streams.clone());
 
         Ok(Self {
             transcoder: vp_store::transcoder::create_transcoder(

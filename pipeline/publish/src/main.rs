@@ -3,6 +3,9 @@
 
 mod feed;
 
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
 use anyhow::Context as _;
 use lambda_runtime::{LambdaEvent, service_fn};
 use vp_aws::Session;
@@ -14,6 +17,9 @@ use vp_store::jobs;
 use vp_trace::TraceStore;
 
 use feed::Feed;
+
+/// Only a few invocations run at a time, so none may keep the others waiting for longer.
+const MAX_DELETION_TIME: Duration = Duration::from_secs(5);
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
@@ -64,17 +70,32 @@ async fn handle_batch(
 
 /// Goes on after an error, so that one broken job does not hold up the rest of its batch.
 async fn close_jobs(traces: &TraceStore<'_>, keys: &[String]) -> Result<(), lambda_runtime::Error> {
+    let started_at = Instant::now();
     let mut result = Ok(());
+    let mut closed_jobs = VecDeque::new();
     for key in keys {
         let Some((job, "result.json")) = keys::parse_record(key) else { continue };
         let save_trace = Box::pin(async { traces.save(&job, unix_ms()).await });
         match jobs::close_if_final(traces.store, traces.results_bucket, &job, save_trace).await {
             Ok(false) => {}
-            Ok(true) => tracing::info!(key, "result is final"),
+            Ok(true) => {
+                tracing::info!(key, "result is final");
+                closed_jobs.push_back(job);
+            }
             Err(error) => {
                 tracing::error!(key, %error, "closing the job will be repeated");
                 result = Err(format!("publish {key}: {error}").into());
             }
+        }
+    }
+
+    // Deletions come last and take turns by page, so that a large one delays no other job.
+    while let Some(job) = closed_jobs.pop_front() {
+        if !jobs::delete_work(traces.store, traces.results_bucket, &job).await? {
+            if started_at.elapsed() > MAX_DELETION_TIME {
+                return Err(format!("deleting the files of {job} will be continued").into());
+            }
+            closed_jobs.push_back(job);
         }
     }
     result

@@ -2,6 +2,7 @@
 //! in a sandbox, and passes the media on to `vp-live` (`docs/internals/live.md`).
 #![forbid(unsafe_code)]
 
+mod access_units;
 pub mod flv;
 pub mod report;
 pub mod rtmp;

@@ -1,6 +1,8 @@
 //! What a receiver tells `vp-live`. A report is sent as one byte for its kind, two for the length
 //! of its body, and the body.
 
+use vp_media::live::AudioMode;
+
 /// Media is sent in parts of at most this size.
 pub const MAX_BODY_BYTES: usize = 16 << 10;
 const MAX_TEXT_CHARS: usize = 300;
@@ -13,9 +15,11 @@ pub enum Report {
     /// The publisher of SRT knows the passphrase.
     Authenticated,
     /// The media that follows is a new file, so it needs a new run of ffmpeg.
-    NewFile,
+    NewFile(AudioMode),
     /// This is FLV from RTMP, and MPEG-TS from SRT.
     Media(Vec<u8>),
+    /// Media has arrived, but is held back until the tracks are known.
+    Waiting,
     LostPackets(u32),
     /// The connection ends for this reason, which is a sentence for the user.
     Unusable(String),
@@ -29,11 +33,13 @@ impl Report {
         let (kind, body): (u8, &[u8]) = match self {
             Self::Target(target) => (0, target.as_bytes()),
             Self::Authenticated => (1, &[]),
-            Self::NewFile => (2, &[]),
+            Self::NewFile(AudioMode::Copy) => (2, &[]),
             Self::Media(bytes) => (3, bytes),
             Self::LostPackets(count) => (4, &count.to_be_bytes()),
             Self::Unusable(reason) => (5, reason.as_bytes()),
             Self::End => (6, &[]),
+            Self::NewFile(AudioMode::Encode) => (7, &[]),
+            Self::Waiting => (8, &[]),
         };
         let body = &body[..body.len().min(MAX_BODY_BYTES)];
         let length = body.len() as u16;
@@ -50,11 +56,13 @@ impl Report {
         Some(match kind {
             0 => Self::Target(read_text()),
             1 => Self::Authenticated,
-            2 => Self::NewFile,
+            2 => Self::NewFile(AudioMode::Copy),
             3 => Self::Media(body),
             4 => Self::LostPackets(u32::from_be_bytes(body.try_into().ok()?)),
             5 => Self::Unusable(read_text()),
             6 => Self::End,
+            7 => Self::NewFile(AudioMode::Encode),
+            8 => Self::Waiting,
             _ => return None,
         })
     }
@@ -75,9 +83,11 @@ mod tests {
         for report in [
             Report::Target("ada/1?key=2".into()),
             Report::Authenticated,
-            Report::NewFile,
+            Report::NewFile(AudioMode::Copy),
+            Report::NewFile(AudioMode::Encode),
             Report::Media(vec![7; MAX_BODY_BYTES]),
             Report::LostPackets(70_000),
+            Report::Waiting,
             Report::End,
         ] {
             assert_eq!(transmit(&report), Some(report));

@@ -1,4 +1,4 @@
-//! Records that the driver writes for an operator's eyes. Programs ask only whether they exist.
+//! Records that the driver writes and that no Rust code reads.
 
 use schemars::JsonSchema;
 use vp_jobs::tasks::TaskState;
@@ -11,16 +11,16 @@ pub struct Fallback {
     pub cause: Option<String>,
 }
 
-/// The record `owner.json` in a generation's directory of checkpoints.
+/// The record `owner.json` in the directory by which a generation fences earlier ones.
 #[derive(JsonSchema)]
 pub struct CheckpointOwner {
     pub generation: u64,
     pub holder: String,
 }
 
-/// The record `seeded.json` in the same directory.
+/// The record `driver/offsets.json`, from which a new driver goes on reading Kafka.
 #[derive(JsonSchema)]
-pub struct CheckpointSeed {
-    /// The generation whose checkpoint was copied, or 0.
-    pub source: u64,
+pub struct KafkaOffsets {
+    /// All earlier records are on S3. There is one offset for each partition.
+    pub offsets: Vec<u64>,
 }

@@ -1,6 +1,7 @@
 //! The errors of all operations on records.
 
 use vp_aws::s3::StoreError;
+use vp_transcode::Failure;
 
 /// Why an operation on records failed.
 #[derive(Debug, thiserror::Error)]
@@ -17,6 +18,17 @@ pub enum Error {
     /// S3 has failed, or a record is damaged ([`StoreError::Malformed`]).
     #[error(transparent)]
     S3(#[from] StoreError),
+}
+
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Interrupted(reason) => {
+                Self::S3(StoreError::Unreachable { place: String::new(), reason })
+            }
+            failure => Self::refused(failure.to_string(), "check the cluster's S3 buckets"),
+        }
+    }
 }
 
 impl Error {

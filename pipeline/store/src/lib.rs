@@ -4,6 +4,7 @@
 //! The records that a transcode needs are defined in `vp-jobs`, because `vp-transcode` builds
 //! without the AWS SDK. `tests/schema.rs` generates the types of Python and TypeScript from both.
 
+pub mod archive;
 pub mod audit;
 pub mod backup;
 pub mod batches;

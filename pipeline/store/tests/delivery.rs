@@ -197,13 +197,7 @@ async fn run_job(transcoder: &Transcoder, plan: &Plan) -> (Request, Outcome) {
     let mut tasks = VecDeque::from([Task::unchunked(), Task::assemble()]);
     loop {
         let task = tasks.pop_front().unwrap();
-        let request = Request {
-            plan: plan.clone(),
-            task,
-            nice: 0,
-            dropped_renditions: 0,
-            needs_all_tracks: false,
-        };
+        let request = Request::new(plan, &task);
         let outcome = Box::pin(transcoder.run(&request)).await;
         if outcome.state != TaskState::Done || outcome.finished.is_some() {
             return (request, outcome);

@@ -7,6 +7,7 @@ use std::{env, fs, path::Path};
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
+use vp_jobs::archive::ArchivePart;
 use vp_jobs::input::Reference;
 use vp_jobs::records::{self, CancelRequest, Closed, JobResult, Manifest, Submitted};
 use vp_jobs::tasks::{Outcome, Progress, RETRY_LIMITS, Request, Segment, Task, Tasks};
@@ -19,14 +20,14 @@ use vp_store::{driver, recipes, status};
 
 /// The records that the driver uses. The types of their fields are generated with them.
 type DriverRecords = (
-    (JobResult, Tasks, Request, Outcome, Progress, Segment, TracePage),
-    (status::BrokerList, driver::Fallback, driver::CheckpointOwner, driver::CheckpointSeed),
+    (JobResult, Tasks, Request, Outcome, Progress, Segment, ArchivePart, TracePage),
+    (status::BrokerList, driver::Fallback, driver::CheckpointOwner, driver::KafkaOffsets),
 );
 /// The records with which the driver feeds batches.
 type BatchRecords =
     (Batch, ItemPage, BatchProgress, ItemFailure, ItemWarnings, Reference, CancelRequest);
 /// The web app validates these too, but also builds them, so a field with a default stays optional.
-type JobRecords = (Submitted, Plan, JobResult, Closed);
+type JobRecords = (Submitted, Plan, JobResult, Closed, ArchivePart);
 /// The records that the web app uses.
 type WebRecords = (JobRecords, CancelRequest, Manifest, Trace);
 /// The web app gets a schema for each of these, with which it validates them and fills in defaults.
@@ -34,7 +35,7 @@ type ValidatedRecords = (
     (users::User, users::Identity, tokens::ApiToken, tokens::Invitation, tokens::Share),
     (streams::Stream, streams::StreamOptions, streams::Notice, streams::LiveIngest),
     (settings::WebSettings, quota::Reservations, quota::CachedSum, outbox::OutboxCheckpoint),
-    (vp_store::audit::Entry, outbox::WebhookDelivery),
+    (vp_store::audit::Entry, quota::ArchiveUsage, outbox::WebhookDelivery),
     (status::ClusterStatus, status::History, recipes::Catalog),
 );
 
@@ -64,7 +65,7 @@ const WEB_CONSTANT_KEYS: &[(&str, &str)] = &[
 fn list_web_constants() -> Vec<(&'static str, Value)> {
     vec![
         ("DEFAULT_RECIPE", json!(records::DEFAULT_RECIPE)),
-        ("LAST_UNIX_MS", json!(records::LAST_UNIX_MS)),
+        ("LAST_UNIX_MS", json!(keys::LAST_UNIX_MS)),
         ("MIN_PASSWORD_CHARACTERS", json!(users::MIN_PASSWORD_CHARACTERS)),
         ("MAX_STREAM_NAME_CHARACTERS", json!(streams::MAX_NAME_CHARACTERS)),
         ("STREAM_ID_DIGITS", json!(streams::ID_DIGITS)),
@@ -78,6 +79,10 @@ fn list_web_constants() -> Vec<(&'static str, Value)> {
         ("BACKUP_DAYS", json!(vp_store::backup::BACKUP_DAYS)),
         ("LIVE_MASTER_PLAYLIST", json!(hls::LIVE)),
         ("SEGMENT_OFFSET_S", json!(vp_media::model::time::SEGMENT_OFFSET_S)),
+        ("LIVE_RECIPE", json!(vp_jobs::live::RECIPE)),
+        ("EXPORT_SPEC", json!(vp_transcode::live::build_export_spec())),
+        ("EXPORT_OUTPUT", json!(vp_jobs::plan::PlannedOutput::recording())),
+        ("MAX_EXPORT_HOURS", json!(vp_store::archive::MAX_EXPORT_HOURS)),
         ("LIVE_PREFIX", json!(hls::LIVE_PREFIX)),
         ("LIVE_TARGET_DURATION_S", json!(vp_media::live::TARGET_DURATION_S)),
     ]
@@ -213,15 +218,12 @@ fn format_parameters(template: &str, syntax: &Syntax) -> String {
     parameters.join(", ")
 }
 
-fn generate_python_records() -> String {
-    let mut code = format!("\"\"\"{BANNER}\"\"\"\n\nfrom __future__ import annotations\n\n");
-    code += "from typing import Literal, NotRequired, TypedDict, final\n";
+fn generate_python_types(imports: &str, definitions: Map<String, Value>) -> String {
+    let mut code = format!("\"\"\"{BANNER}\"\"\"\n\n{imports}\n");
 
     // Python evaluates an alias at once, so the classes that it names must come first.
     let (classes, aliases): (Vec<_>, Vec<_>) =
-        collect_definitions::<(DriverRecords, BatchRecords)>()
-            .into_iter()
-            .partition(|(_, schema)| schema["type"] == "object");
+        definitions.into_iter().partition(|(_, schema)| schema["type"] == "object");
 
     for (name, schema) in &classes {
         // Only for final classes does mypy narrow a union by `"field" in record`.
@@ -241,18 +243,39 @@ fn generate_python_records() -> String {
         code += &format!("\n{}", format_comment(schema, "#"));
         code += &format!("{name} = {}\n", PYTHON.format_type(schema));
     }
+    code
+}
 
+fn generate_python_batch_records() -> String {
+    let mut definitions = collect_definitions::<BatchRecords>();
+    let shared = collect_definitions::<DriverRecords>();
+    definitions.retain(|name, _| !shared.contains_key(name));
+
+    let imports = "from __future__ import annotations\n\n\
+        from typing import NotRequired, TypedDict, final\n\n\
+        from .records import JobId, JobWarning, Location, Upload";
+    let mut code = generate_python_types(imports, definitions);
     code += &format!("\nITEMS_PER_PAGE = {}\n", batches::ITEMS_PER_PAGE);
     code += &format!("MAX_CONSECUTIVE_FAILURES = {}\n", batches::MAX_CONSECUTIVE_FAILURES);
-    code += "MAX_FAILURES: dict[TaskState, int] = {\n";
+    code
+}
+
+fn generate_python_records() -> String {
+    let imports = "from __future__ import annotations\n\n\
+        from typing import Literal, NotRequired, TypedDict, final";
+    let mut code = generate_python_types(imports, collect_definitions::<DriverRecords>());
+    code += "\nMAX_FAILURES: dict[TaskState, int] = {\n";
     for limit in RETRY_LIMITS {
         code += &format!("    {}: {},\n", json!(limit.state), limit.cluster);
     }
     code += "}\n";
 
     // The JSON of these tasks is also valid Python.
-    for (name, task) in [("ASSEMBLE_TASK", Task::assemble()), ("UNCHUNKED_TASK", Task::unchunked())]
-    {
+    for (name, task) in [
+        ("ASSEMBLE_TASK", Task::assemble()),
+        ("UNCHUNKED_TASK", Task::unchunked()),
+        ("PACK_TASK", Task::pack()),
+    ] {
         code += &format!("\n{name}: Task = {}\n", serde_json::to_string_pretty(&task).unwrap());
     }
     code
@@ -275,8 +298,9 @@ fn generate_typescript() -> String {
     let mut code = format!("// {BANNER}\n\n");
     code += "export * from \"./records/keys.ts\";\nexport * from \"./records/web.ts\";\n\n";
     for (name, value) in list_web_constants() {
-        let line = format!("export const {name} = {value};\n");
-        code += &if line.len() > MAX_COLUMNS { line.replacen("= ", "=\n  ", 1) } else { line };
+        let line = format_schema(&format!("export const {name} = "), &value, "") + ";\n";
+        let is_long_text = value.is_string() && line.len() > MAX_COLUMNS;
+        code += &if is_long_text { line.replacen("= ", "=\n  ", 1) } else { line };
     }
     for (name, schema) in &collect_definitions::<WebRecords>() {
         code += &format!("\n{}", format_comment(schema, "//"));
@@ -375,6 +399,7 @@ fn generate_typescript_keys() -> String {
 fn python_and_typescript_have_the_records_and_keys_of_rust() {
     for (name, generated) in [
         ("pipeline/driver/vpdriver/records.py", generate_python_records()),
+        ("pipeline/driver/vpdriver/batch_records.py", generate_python_batch_records()),
         ("pipeline/driver/vpdriver/keys.py", generate_python_keys()),
         ("web/service/records.ts", generate_typescript()),
         ("web/service/records/keys.ts", generate_typescript_keys()),

@@ -5,6 +5,7 @@
 //! planning   probes an upload, and stores its plan and tasks    called by the Lambda `ingest`
 //! ffprobe    runs ffprobe for planning                          called by the Lambda `probe`
 //! live       stores the plan and the segments of a broadcast    called by live ingest
+//! archive    reads the archive of a broadcast                   called by tasks and `vp-store`
 //! tasks      runs one task of a job                             called by `vp-worker`
 //! canary     checks that the machine can transcode              called by `vp-worker`
 //! local      plans a file, and runs all its tasks               called by `vp-transcode`
@@ -13,6 +14,7 @@
 //! This crate does not link the AWS SDK, so that it builds quickly. `vp-worker` has the S3 store.
 
 mod activity;
+pub mod archive;
 pub mod archives;
 mod canary;
 pub mod cli;

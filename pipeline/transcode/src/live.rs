@@ -1,22 +1,24 @@
 //! The records of a broadcast: its plan, and one record for each segment. Live ingest writes them
 //! (`docs/internals/live.md`).
 
+use std::collections::BTreeSet;
 use std::fs;
 
+use vp_jobs::archive::Retention;
+use vp_jobs::input::{Broadcast, Interval};
 use vp_jobs::live::Durations;
-use vp_jobs::plan::{PlannedBroadcast, PlannedInput, PlannedOutput};
+use vp_jobs::plan::{PlannedBroadcast, PlannedExport, PlannedInput, PlannedOutput};
 use vp_jobs::records::Submitted;
 use vp_jobs::tasks::Segment;
 use vp_jobs::tasks::Task;
 use vp_jobs::{JobId, Plan, Recipe, hash, keys};
 use vp_media::encode::files::INPUT;
-use vp_media::live::{self, ChunkBatch, Timeline};
+use vp_media::live::{self, ChunkBatch, Cutting, Timeline};
 use vp_media::model::function::EntryPoint;
 use vp_media::model::limits::Limits;
 use vp_media::model::live_chunk::LiveChunk;
 use vp_media::model::source::Source;
 use vp_media::model::task::{JobSpec, Work};
-use vp_media::package::hls;
 
 use crate::failure::Failure;
 use crate::probe;
@@ -25,6 +27,22 @@ use crate::transcoder::Transcoder;
 
 /// DCI 4K is the limit, because a task must be faster than its segment plays.
 const MAX_PIXELS: u64 = 4096 * 2160;
+
+/// How a broadcast is archived.
+#[derive(Clone, Copy, Debug)]
+pub struct Archiving {
+    pub part_s: f64,
+    /// A longer broadcast does not become a recording.
+    pub max_recording_s: f64,
+    pub retention: Retention,
+}
+
+/// Returns the spec of every export. The archives have the rest.
+pub fn build_export_spec() -> JobSpec {
+    // The web app writes this too, and JavaScript has no larger integers.
+    let limits = Limits { output_bytes: 1 << 50, ..Limits::default() };
+    JobSpec { recipe: live::recipe(), limits, source: None }
+}
 
 /// Builds the record of each chunk in a batch. `blocks` numbers the Kafka records with its input.
 ///
@@ -52,9 +70,16 @@ pub fn build_segments(
 
         Segment {
             task: create_task(LiveChunk::task_name(number), EntryPoint::Transform, encoding),
-            rows: (has_rows && !is_end_marker(chunk))
+            rows: (has_rows && !chunk.is_end_marker())
                 .then(|| create_task(LiveChunk::rows_task_name(number), EntryPoint::Rows, rows)),
-            durations: Durations { video_s: chunk.video_s(), audio_s: chunk.audio_s() },
+            durations: Durations {
+                video_s: chunk.video_s(),
+                audio_s: chunk.audio_s(),
+                format: chunk.format,
+            },
+            frames: chunk.sent.count,
+            is_recorded: true,
+            is_quota_low: false,
             notes: batch.notes.clone(),
         }
     };
@@ -70,13 +95,14 @@ impl Transcoder {
         &self,
         submitted: Submitted,
         recipe: Recipe,
+        archiving: Archiving,
         recording: &[u8],
     ) -> Result<Plan, Failure> {
         let job = &submitted.job;
         let broadcast =
             submitted.input.broadcast().ok_or_else(|| Failure::missing("the broadcast"))?;
 
-        // Refusing a large result would lose the recording, so live ingest limits the duration.
+        // Refusing a large result would lose the recording, so only its duration is limited.
         let limits = Limits { pixels: MAX_PIXELS, output_bytes: u64::MAX, ..Limits::default() };
         let source = probe_recording(recording, limits).await?;
         let recipe = live::adapt_recipe(recipe)
@@ -84,27 +110,27 @@ impl Transcoder {
         let renditions = live::plan_renditions(&recipe, &source)?;
         limits.check(&source, &renditions)?;
 
-        let mp4 = PlannedOutput {
-            name: live::MP4.to_owned(),
-            kind: "transcode".to_owned(),
-            columns: None,
-            rows: None,
-        };
         let track = live::video_track(&source)?;
+        let rows_lookahead = live::find_lookahead(&renditions, track, EntryPoint::Rows);
+        let transform_lookahead = live::find_lookahead(&renditions, track, EntryPoint::Transform);
+        let Archiving { part_s, max_recording_s, retention } = archiving;
+        let outputs = recipe.outputs.iter().map(Into::into).chain([PlannedOutput::recording()]);
         let plan = Plan {
             job: job.clone(),
             owner: broadcast.owner.clone(),
             input: PlannedInput::Broadcast(PlannedBroadcast {
                 stream: broadcast.stream.clone(),
                 renditions: renditions.videos.len(),
-                rows_lookahead_s: live::find_lookahead_s(&renditions, track, EntryPoint::Rows),
-                transform_lookahead_s: live::find_lookahead_s(
-                    &renditions,
-                    track,
-                    EntryPoint::Transform,
-                ),
+                is_encoded: recipe.live_video.is_ladder(),
+                rows_lookahead_s: rows_lookahead.map(|(span_s, _)| span_s),
+                rows_lookahead_frames: rows_lookahead.map_or(0, |(_, frames)| frames),
+                transform_lookahead_s: transform_lookahead.map(|(span_s, _)| span_s),
+                transform_lookahead_frames: transform_lookahead.map_or(0, |(_, frames)| frames),
+                part_s,
+                max_recording_s: if retention.keep_s.is_some() { 0.0 } else { max_recording_s },
+                retention,
             }),
-            outputs: recipe.outputs.iter().map(Into::into).chain([mp4]).collect(),
+            outputs: outputs.collect(),
             duration_s: None,
             planning: None,
             sample_factor: None,
@@ -113,13 +139,38 @@ impl Transcoder {
             spec: JobSpec { recipe, limits, source: Some(source) },
         };
 
-        // Only decoding reveals closed captions, so a task that meets them writes this again.
-        let master_playlist = hls::write_live_master(&renditions, false);
-        self.store.write(&keys::artifact(job, hls::LIVE), master_playlist).await?;
         let plan = self.store.get_or_insert(&keys::plan(job), plan).await?;
         // The job is registered last, so that every open broadcast has a plan.
         self.register(submitted).await?;
         Ok(plan)
+    }
+
+    /// Plans an export and registers its job, unless that exists.
+    ///
+    /// # Errors
+    /// The store is unavailable, or the job is no export.
+    pub async fn begin_export(&self, submitted: Submitted) -> Result<(), Failure> {
+        let broadcast = submitted.input.broadcast();
+        let Some(Broadcast { owner, stream, export: Some(interval), .. }) = broadcast else {
+            return Err(Failure::missing("the export's interval"));
+        };
+        let Interval { from_unix_ms, to_unix_ms } = *interval;
+
+        let export = PlannedExport { stream: stream.clone(), from_unix_ms, to_unix_ms };
+        let plan = Plan {
+            job: submitted.job.clone(),
+            owner: owner.clone(),
+            input: PlannedInput::Export(export),
+            outputs: vec![PlannedOutput::recording()],
+            duration_s: None,
+            planning: None,
+            sample_factor: None,
+            batch: None,
+            destination: None,
+            spec: build_export_spec(),
+        };
+        self.store.get_or_insert(&keys::plan(&submitted.job), plan).await?;
+        self.register(submitted).await.map(drop)
     }
 
     /// Reads where a broadcast continues. Returns `None` if it has ended.
@@ -127,12 +178,27 @@ impl Transcoder {
     /// # Errors
     /// The store is unavailable.
     pub async fn read_timeline(&self, plan: &Plan) -> Result<Option<Timeline>, Failure> {
-        let last_chunk = self.read_last_chunk(&plan.job).await?;
-        if last_chunk.as_ref().is_some_and(is_end_marker) {
+        let prefix = keys::segment(&plan.job, "");
+        let stored_keys = self.store.list(&prefix).await?;
+        let numbers = stored_keys.iter().filter_map(|key| key[prefix.len()..].parse::<u64>().ok());
+        let numbers: BTreeSet<u64> = numbers.collect();
+
+        let mut last_intact = None;
+        for number in numbers.iter().rev() {
+            last_intact = self.find_segment(&plan.job, *number).await?;
+            if last_intact.is_some() {
+                break;
+            }
+        }
+        let last_chunk = last_intact.as_ref().map(require_chunk).transpose()?;
+        if last_chunk.is_some_and(LiveChunk::is_end_marker) {
             return Ok(None);
         }
+
         let track = live::video_track(require_source(plan)?)?;
-        Ok(Some(Timeline::new(track, last_chunk.as_ref())))
+        let mut timeline = Timeline::new(track, Cutting::choose(&plan.spec.recipe), last_chunk);
+        timeline.skip_to(numbers.last().map_or(0, |last| last + 1));
+        Ok(Some(timeline))
     }
 
     /// Stores a segment's record. Returns false if another live ingest has taken its number.
@@ -141,25 +207,27 @@ impl Transcoder {
     /// The store is unavailable. The caller can try again.
     pub async fn add_segment(&self, job: &JobId, segment: &Segment) -> Result<bool, Failure> {
         let key = keys::segment(job, &require_chunk(segment)?.number.to_string());
-        let stored = self.store.get_or_insert(&key, segment.clone()).await?;
-        Ok(stored.task.work == segment.task.work)
+        if self.store.put_if_absent(&key, serde_json::to_vec(segment)?.into()).await? {
+            return Ok(true);
+        }
+        let stored = self.store.read_intact::<Segment>(&key).await?;
+        Ok(stored.is_some_and(|stored| stored.task.work == segment.task.work))
     }
 
     pub(crate) async fn read_segment(&self, job: &JobId, number: u64) -> Result<Segment, Failure> {
         self.store.require_json(&keys::segment(job, &number.to_string())).await
     }
 
-    pub(crate) async fn read_last_chunk(&self, job: &JobId) -> Result<Option<LiveChunk>, Failure> {
-        let count = self.store.list(&keys::segment(job, "")).await?.len();
-        let Some(number) = count.checked_sub(1) else { return Ok(None) };
-        let segment = self.read_segment(job, number as u64).await?;
-        Ok(Some(require_chunk(&segment)?.clone()))
+    /// Returns `None` if the record is missing or damaged.
+    pub(crate) async fn find_segment(
+        &self,
+        job: &JobId,
+        number: u64,
+    ) -> Result<Option<Segment>, Failure> {
+        let segment = self.store.read_intact(&keys::segment(job, &number.to_string())).await?;
+        let is_own = |chunk: &LiveChunk| chunk.number == number;
+        Ok(segment.filter(|segment| require_chunk(segment).is_ok_and(is_own)))
     }
-}
-
-/// Live ingest ends a broadcast with a chunk that has no video frames.
-pub(crate) fn is_end_marker(chunk: &LiveChunk) -> bool {
-    chunk.frames.is_empty()
 }
 
 async fn probe_recording(recording: &[u8], limits: Limits) -> Result<Source, Failure> {

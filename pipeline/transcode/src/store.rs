@@ -40,6 +40,14 @@ pub trait Store: Debug + Send + Sync {
     /// Returns the keys that begin with `prefix`, sorted.
     async fn list(&self, prefix: &str) -> Result<Vec<String>, Failure>;
 
+    /// Returns the first key of [`Self::list`].
+    async fn find_first(&self, prefix: &str) -> Result<Option<String>, Failure> {
+        Ok(self.list(prefix).await?.into_iter().next())
+    }
+
+    /// Deletes those of these objects that exist.
+    async fn delete(&self, keys: &[String]) -> Result<(), Failure>;
+
     /// Deletes the objects whose keys begin with `prefix`.
     async fn delete_all(&self, prefix: &str) -> Result<(), Failure>;
 

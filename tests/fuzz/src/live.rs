@@ -16,7 +16,7 @@ fn read_rtmp(chunks: &[u8]) -> bool {
     let mut writer = FlvWriter::default();
     let is_accepted = |event| match event {
         Event::Media(message) => writer.write(message).is_ok(),
-        Event::Reply(_) | Event::Publish(_) => true,
+        Event::Reply(_) | Event::Publish(_) | Event::Unpublish => true,
     };
     events.into_iter().all(is_accepted) && has_target
 }

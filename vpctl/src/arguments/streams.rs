@@ -1,12 +1,20 @@
 //! The options of `streams`.
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
+use vp_store::archive::Cursor;
 use vp_store::web::streams::StreamOptions;
+
+use super::logs::parse_age;
 
 const EXAMPLES: &str = "\
 Examples:
   url=$(vpctl streams create talk)
   ffmpeg -re -i video.mp4 -c:v libx264 -preset veryfast -g 50 -c:a aac -f flv \"$url\"
+  vpctl streams create door --keep 7d --recipe watch
+  vpctl streams rows door --since 10m --follow
+  vpctl streams export door --from 2h --to 1h --wait
 Each broadcast is a job. It plays in the web app, and ends a minute after its publisher stops.";
 
 #[derive(Debug, Args)]
@@ -25,14 +33,50 @@ pub enum StreamsCommand {
     Create(StreamOptions),
     /// List the streams, and what last happened to their publishers
     List,
+    /// Print the rows of a stream's functions, across its broadcasts
+    Rows(StreamRowsArguments),
+    /// Make a video from a stream's archive; prints the id of its job
+    Export(ExportArguments),
     /// Replace the key; a running broadcast ends, and its recording stays
     ReplaceKey {
         /// Id or name of the stream
         stream: String,
     },
-    /// Delete a stream; a running broadcast ends, and all recordings stay
+    /// Delete a stream; a running broadcast ends, and its recordings and archive stay
     Delete {
         /// Id or name of the stream
         stream: String,
     },
+}
+
+#[derive(Debug, Args)]
+pub struct StreamRowsArguments {
+    /// Id or name of the stream
+    pub stream: String,
+    /// Name of the output, if the recipe has several with rows
+    pub name: Option<String>,
+    /// Keep printing new rows, also those of later broadcasts
+    #[arg(short, long)]
+    pub follow: bool,
+    /// Begin at this age, such as 10m, or at this time in UTC [default: the oldest row]
+    #[arg(long, value_name = "TIME", value_parser = parse_age)]
+    pub since: Option<Duration>,
+    /// Continue after the row that has this `vp_cursor`
+    #[arg(long, value_name = "CURSOR", conflicts_with = "since")]
+    pub after: Option<Cursor>,
+}
+
+#[derive(Debug, Args)]
+pub struct ExportArguments {
+    /// Id or name of the stream
+    pub stream: String,
+    /// Begin at this age, such as 10m, or at this time in UTC, such as "2026-11-23 20:15:00"
+    #[arg(long, value_name = "TIME", value_parser = parse_age)]
+    pub from: Duration,
+    /// End at this age or time [default: now]
+    #[arg(long, value_name = "TIME", value_parser = parse_age)]
+    pub to: Option<Duration>,
+    /// Wait until the video is done
+    #[arg(short, long)]
+    pub wait: bool,
 }

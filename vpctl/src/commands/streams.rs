@@ -1,17 +1,27 @@
 //! `streams` manages live streams.
 
+use std::time::Duration;
+
 use serde_json::json;
 use vp_common::clock::unix_ms;
-use vp_store::Listing;
+use vp_jobs::archive::Retention;
+use vp_jobs::input::Interval;
+use vp_store::archive::{self, Start, StreamRows};
+use vp_store::jobs::RowsPage;
 use vp_store::web::streams::{Notice, StreamSummary, StreamWithKey};
+use vp_store::{Listing, Store};
 
-use crate::arguments::{StreamsArguments, StreamsCommand};
+use super::jobs::{rows, wait_for_job};
+use crate::arguments::{ExportArguments, StreamRowsArguments, StreamsArguments, StreamsCommand};
 use crate::context::Context;
 use crate::failure::Exit;
 use crate::terminal::Screen;
 use crate::view;
 use crate::view::table::Table;
 use crate::view::units::format_duration;
+
+/// Looking for a new broadcast is a listing, which S3 bills like a write.
+const OFF_AIR_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 pub async fn run(context: &Context, screen: &Screen, arguments: StreamsArguments) -> Exit {
     let owner = arguments.owner.as_deref().unwrap_or(context.first_user());
@@ -21,6 +31,12 @@ pub async fn run(context: &Context, screen: &Screen, arguments: StreamsArguments
             show_key(screen, &web.create_stream(owner, options).await?)
         }
         StreamsCommand::List => show_list(screen, web.list_streams(owner).await?),
+        StreamsCommand::Rows(arguments) => {
+            print_rows(&context.store().await?, screen, owner, arguments).await
+        }
+        StreamsCommand::Export(arguments) => {
+            export(&context.store().await?, screen, owner, arguments).await
+        }
         StreamsCommand::ReplaceKey { stream } => {
             let path = web.find_stream(owner, &stream).await?;
             show_key(screen, &web.replace_stream_key(&path).await?)
@@ -28,16 +44,70 @@ pub async fn run(context: &Context, screen: &Screen, arguments: StreamsArguments
         StreamsCommand::Delete { stream } => {
             let path = web.find_stream(owner, &stream).await?;
             web.delete_stream(&path).await?;
-            let text = format!("stream {stream} is deleted; its recordings stay\n");
+            let text = format!(
+                "stream {stream} is deleted; its recordings stay, and its archive stays as {}\n",
+                path.id
+            );
             view::show(screen, &json!({"id": path.id, "deleted": true}), &text)
         }
     }
 }
 
+fn to_unix_ms(age: Duration) -> u64 {
+    unix_ms().saturating_sub(age.as_millis() as u64)
+}
+
+async fn print_rows(
+    store: &Store,
+    screen: &Screen,
+    owner: &str,
+    arguments: StreamRowsArguments,
+) -> Exit {
+    let StreamRowsArguments { stream, name, follow, since, after } = arguments;
+    let start = after.map_or(Start::Since { unix_ms: since.map_or(0, to_unix_ms) }, Start::After);
+    let path = archive::find_stream(store, owner, &stream).await?;
+
+    let mut reader = StreamRows::new(store, path, name, start);
+    let read = async || match reader.read().await {
+        Ok(RowsPage::End) if follow => {
+            tokio::time::sleep(OFF_AIR_POLL_INTERVAL).await;
+            Ok(RowsPage::Pending)
+        }
+        page => page,
+    };
+    rows::print_all(read, screen, follow).await
+}
+
+async fn export(store: &Store, screen: &Screen, owner: &str, arguments: ExportArguments) -> Exit {
+    let ExportArguments { stream, from, to, wait } = arguments;
+    let interval =
+        Interval { from_unix_ms: to_unix_ms(from), to_unix_ms: to_unix_ms(to.unwrap_or_default()) };
+    let path = archive::find_stream(store, owner, &stream).await?;
+    let job = archive::export(store, &path, interval).await?;
+    if wait {
+        return wait_for_job(store, screen, &job, &stream).await;
+    }
+
+    screen.note(&format!("`vpctl jobs fetch {job}` downloads the video when it is done"));
+    view::show(screen, &json!({"job": job}), &format!("{job}\n"))
+}
+
+fn describe_retention(retention: Retention) -> String {
+    let format = |seconds: u64| humantime::format_duration(Duration::from_secs(seconds));
+    match (retention.keep_s, retention.resolve_rows_s()) {
+        (Some(video_s), Some(rows_s)) if rows_s > video_s => {
+            format!("keeps its video for {}, and its rows for {}", format(video_s), format(rows_s))
+        }
+        (Some(video_s), _) => format!("keeps its video and rows for {}", format(video_s)),
+        (None, _) => "keeps everything until you delete it (--keep sets a retention)".to_owned(),
+    }
+}
+
 /// Only the RTMP URL goes to standard output, so that a script can use it.
 fn show_key(screen: &Screen, stream: &StreamWithKey) -> Exit {
-    let StreamWithKey { id, name, rtmp, srt } = stream;
-    screen.note(&format!("stream {name} ({id}); its key is shown only now. For SRT:\n{srt}"));
+    let StreamWithKey { id, name, retention, rtmp, srt } = stream;
+    screen.note(&format!("stream {name} ({id}) {}", describe_retention(*retention)));
+    screen.note(&format!("its key is shown only now. For SRT:\n{srt}"));
     view::show(screen, stream, &format!("{rtmp}\n"))
 }
 
@@ -53,6 +123,9 @@ fn show_list(screen: &Screen, listing: Listing<StreamSummary>) -> Exit {
         .column("ID", |stream| &stream.id)
         .column("NAME", |stream| &stream.options.name)
         .optional("RECIPE", |stream| stream.options.recipe.as_ref())
+        .optional("KEEPS", |stream| {
+            stream.options.keep_s.map(|keep_s| format_duration(1000 * keep_s))
+        })
         .optional("AGE", |stream| stream.notice.as_ref().map(age))
         .optional("LAST EVENT", |stream| stream.notice.as_ref().map(|notice| &notice.text));
     view::show(screen, &streams, &table.render(screen))

@@ -3,6 +3,54 @@
 import type { z } from "zod";
 
 export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
+  "ArchiveEnds": {
+    "properties": {
+      "rows": {"$ref": "#/$defs/ArchivePosition"},
+      "video": {"$ref": "#/$defs/ArchivePosition"},
+    },
+    "required": ["video", "rows"],
+    "type": "object",
+  },
+  "ArchivePart": {
+    "properties": {
+      "audio": {"anyOf": [{"$ref": "#/$defs/ArchivedTrack"}, {"type": "null"}]},
+      "end": {"$ref": "#/$defs/ArchivePosition"},
+      "start": {"$ref": "#/$defs/ArchivePosition"},
+      "start_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "stem": {"type": "string"},
+      "video": {"anyOf": [{"$ref": "#/$defs/ArchivedTrack"}, {"type": "null"}]},
+    },
+    "required": ["start", "end", "start_unix_ms", "stem"],
+    "type": "object",
+  },
+  "ArchivePosition": {
+    "properties": {
+      "bytes": {"items": {"format": "uint64", "minimum": 0, "type": "integer"}, "type": "array"},
+      "part": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "segment": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "time_s": {"format": "double", "type": "number"},
+      "unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
+    },
+    "required": ["part", "segment", "time_s", "unix_ms", "bytes"],
+    "type": "object",
+  },
+  "ArchivedSegment": {
+    "properties": {
+      "bytes": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "duration_s": {"format": "double", "type": "number"},
+      "unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
+    },
+    "required": ["unix_ms", "duration_s", "bytes"],
+    "type": "object",
+  },
+  "ArchivedTrack": {
+    "properties": {
+      "init_bytes": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "segments": {"items": {"$ref": "#/$defs/ArchivedSegment"}, "type": "array"},
+    },
+    "required": ["init_bytes", "segments"],
+    "type": "object",
+  },
   "AudioSummary": {
     "properties": {"duration_s": {"format": "double", "type": "number"}},
     "required": ["duration_s"],
@@ -10,6 +58,7 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
   },
   "Broadcast": {
     "properties": {
+      "export": {"anyOf": [{"$ref": "#/$defs/Interval"}, {"type": "null"}]},
       "owner": {"type": "string"},
       "started_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
       "stream": {"type": "string"},
@@ -20,6 +69,7 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
   },
   "Closed": {
     "properties": {
+      "archive": {"anyOf": [{"$ref": "#/$defs/ArchiveEnds"}, {"type": "null"}]},
       "audio": {"anyOf": [{"$ref": "#/$defs/AudioSummary"}, {"type": "null"}]},
       "chunks": {"type": ["string", "null"]},
       "closed_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
@@ -44,6 +94,7 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
   "Durations": {
     "properties": {
       "audio_s": {"format": "double", "type": "number"},
+      "format": {"format": "uint64", "minimum": 0, "type": "integer"},
       "video_s": {"format": "double", "type": "number"},
     },
     "required": ["video_s", "audio_s"],
@@ -59,9 +110,18 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "required": ["task", "attempt", "reason"],
     "type": "object",
   },
+  "Interval": {
+    "properties": {
+      "from_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "to_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
+    },
+    "required": ["from_unix_ms", "to_unix_ms"],
+    "type": "object",
+  },
   "JobId": {"type": "string"},
   "JobResult": {
     "properties": {
+      "archive": {"anyOf": [{"$ref": "#/$defs/ArchiveEnds"}, {"type": "null"}]},
       "audio": {"anyOf": [{"$ref": "#/$defs/AudioSummary"}, {"type": "null"}]},
       "chunks": {"type": ["string", "null"]},
       "cpu_s": {"format": "double", "type": ["number", "null"]},
@@ -90,6 +150,7 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
   "Live": {
     "properties": {
       "dropped_renditions": {"format": "uint", "minimum": 0, "type": "integer"},
+      "end_s": {"default": 0.0, "format": "double", "type": "number"},
       "first": {"format": "uint64", "minimum": 0, "type": "integer"},
       "notes": {"items": {"type": "string"}, "type": "array"},
       "rows": {"anyOf": [{"$ref": "#/$defs/RowsProgress"}, {"type": "null"}]},
@@ -150,16 +211,40 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
   },
   "PlannedBroadcast": {
     "properties": {
+      "is_encoded": {"default": false, "type": "boolean"},
+      "max_recording_s": {"default": 0.0, "format": "double", "type": "number"},
+      "part_s": {"format": "double", "type": "number"},
       "renditions": {"format": "uint", "minimum": 0, "type": "integer"},
+      "retention": {"$ref": "#/$defs/Retention", "default": {}},
+      "rows_lookahead_frames": {"default": 0, "format": "uint32", "minimum": 0, "type": "integer"},
       "rows_lookahead_s": {"format": "double", "type": ["number", "null"]},
       "stream": {"type": "string"},
+      "transform_lookahead_frames": {
+        "default": 0,
+        "format": "uint32",
+        "minimum": 0,
+        "type": "integer",
+      },
       "transform_lookahead_s": {"format": "double", "type": ["number", "null"]},
     },
-    "required": ["stream", "renditions"],
+    "required": ["stream", "renditions", "part_s"],
+    "type": "object",
+  },
+  "PlannedExport": {
+    "properties": {
+      "from_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "stream": {"type": "string"},
+      "to_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
+    },
+    "required": ["stream", "from_unix_ms", "to_unix_ms"],
     "type": "object",
   },
   "PlannedInput": {
-    "anyOf": [{"$ref": "#/$defs/PlannedUpload"}, {"$ref": "#/$defs/PlannedBroadcast"}],
+    "anyOf": [
+      {"$ref": "#/$defs/PlannedUpload"},
+      {"$ref": "#/$defs/PlannedBroadcast"},
+      {"$ref": "#/$defs/PlannedExport"},
+    ],
   },
   "PlannedOutput": {
     "properties": {
@@ -188,8 +273,16 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       {"const": "slow", "type": "string"},
       {"const": "unplanned", "type": "string"},
       {"const": "unclosed", "type": "string"},
+      {"const": "held", "type": "string"},
       {"const": "bug", "type": "string"},
     ],
+  },
+  "Retention": {
+    "properties": {
+      "keep_rows_s": {"format": "uint64", "minimum": 1, "type": ["integer", "null"]},
+      "keep_s": {"format": "uint64", "minimum": 1, "type": ["integer", "null"]},
+    },
+    "type": "object",
   },
   "RowsProgress": {
     "properties": {
@@ -266,6 +359,7 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       {"const": "loudness_missed", "type": "string"},
       {"const": "no_captions", "type": "string"},
       {"const": "live_input_lost", "type": "string"},
+      {"const": "not_recorded", "type": "string"},
       {"const": "function_failed", "type": "string"},
       {"const": "leftover_files", "type": "string"},
     ],

@@ -30,6 +30,9 @@ export const keys = {
   // Exists if somebody has asked to cancel the job.
   cancel: (job: string) =>
     `jobs/${job}/cancel.json`,
+  // Asks the driver to resume a broadcast that is held. The driver deletes it.
+  retry: (job: string) =>
+    `jobs/${job}/retry.json`,
   // Holds the job's `Closed` record.
   closed: (job: string) =>
     `jobs/${job}/closed.json`,
@@ -60,6 +63,24 @@ export const keys = {
   // The prefix of an owner's `deleted_retry` markers.
   deleted_retries: (owner: string) =>
     `deleted-retries/${owner}/`,
+  // A marker like `newest` for a broadcast of one stream.
+  broadcast: (owner: string, stream: string, rank: string, job: string) =>
+    `streams/${owner}/${stream}/${rank}-${job}`,
+  // The prefix of a stream's `broadcast` markers.
+  broadcasts: (owner: string, stream: string) =>
+    `streams/${owner}/${stream}/`,
+  // The prefix of a broadcast's archive.
+  archive: (job: string) =>
+    `archive/${job}/`,
+  // Holds an `ArchivePart`. `part` has nine digits.
+  archive_part: (job: string, series: string, part: string) =>
+    `archive/${job}/parts/${series}/${part}`,
+  // Holds a track of a part, or the record from which files are assembled.
+  archived_video: (job: string, name: string) =>
+    `archive/${job}/video/${name}`,
+  // Holds a part's rows of one output, or the record from which files are assembled.
+  archived_rows: (job: string, name: string) =>
+    `archive/${job}/rows/${name}`,
   // Holds the job's `Manifest`.
   manifest: (job: string) =>
     `results/${job}/manifest.json`,
@@ -99,7 +120,7 @@ export const keys = {
   // Holds a `TracePage`. The names of pages sort by time.
   trace_page: (job: string, page: string) =>
     `work/${job}/trace/${page}`,
-  // Holds a `Segment` of a broadcast. Segments are numbered from 0, without gaps.
+  // Holds a `Segment` of a broadcast. They are numbered from 0, and deleted once archived.
   segment: (job: string, number: string) =>
     `work/${job}/segments/${number}`,
   // Holds a `Batch`.
@@ -171,6 +192,9 @@ export const keys = {
   // Holds an owner's `Reservations`.
   reservations: (owner: string) =>
     `web/reservations/${owner}.json`,
+  // Holds an owner's `ArchiveUsage`.
+  archive_usage: (owner: string) =>
+    `web/usage/archives/${owner}.json`,
   // Holds the `CachedSum` of the markers with this prefix.
   cached_sum: (prefix: string) =>
     `web/usage/${prefix}sum.json`,

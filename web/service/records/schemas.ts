@@ -22,6 +22,11 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "required": ["name", "created_unix_ms", "expires_unix_ms"],
     "type": "object",
   },
+  "ArchiveUsage": {
+    "properties": {"bytes": {"format": "uint64", "minimum": 0, "type": "integer"}},
+    "required": ["bytes"],
+    "type": "object",
+  },
   "AuditEntry": {
     "properties": {
       "action": {"type": "string"},
@@ -249,6 +254,8 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "properties": {
       "created_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
       "grant": {"$ref": "#/$defs/Grant"},
+      "keep_rows_s": {"format": "uint64", "minimum": 1, "type": ["integer", "null"]},
+      "keep_s": {"format": "uint64", "minimum": 1, "type": ["integer", "null"]},
       "key_sha256": {"type": "string"},
       "name": {"type": "string"},
       "recipe": {"type": ["string", "null"]},
@@ -258,7 +265,12 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "type": "object",
   },
   "StreamOptions": {
-    "properties": {"name": {"type": "string"}, "recipe": {"type": ["string", "null"]}},
+    "properties": {
+      "keep_rows_s": {"format": "uint64", "minimum": 1, "type": ["integer", "null"]},
+      "keep_s": {"format": "uint64", "minimum": 1, "type": ["integer", "null"]},
+      "name": {"type": "string"},
+      "recipe": {"type": ["string", "null"]},
+    },
     "required": ["name"],
     "type": "object",
   },
@@ -278,16 +290,23 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
   "UserLimits": {
     "additionalProperties": false,
     "properties": {
-      "broadcast_hours": {
+      "open_jobs": {"default": 100, "format": "uint32", "minimum": 1, "type": "integer"},
+      "open_uploads": {"default": 20, "format": "uint32", "minimum": 1, "type": "integer"},
+      "part_s": {
+        "default": 60,
+        "format": "uint32",
+        "maximum": 300,
+        "minimum": 2,
+        "type": "integer",
+      },
+      "quota_gb": {"default": 100, "format": "uint32", "minimum": 0, "type": "integer"},
+      "recording_hours": {
         "default": 8.0,
         "exclusiveMinimum": 0,
         "format": "double",
         "maximum": 48.0,
         "type": "number",
       },
-      "open_jobs": {"default": 100, "format": "uint32", "minimum": 1, "type": "integer"},
-      "open_uploads": {"default": 20, "format": "uint32", "minimum": 1, "type": "integer"},
-      "quota_gb": {"default": 100, "format": "uint32", "minimum": 0, "type": "integer"},
       "streams": {"default": 3, "format": "uint32", "minimum": 0, "type": "integer"},
     },
     "type": "object",
@@ -298,10 +317,11 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       "limits": {
         "$ref": "#/$defs/UserLimits",
         "default": {
-          "broadcast_hours": 8.0,
           "open_jobs": 100,
           "open_uploads": 20,
+          "part_s": 60,
           "quota_gb": 100,
+          "recording_hours": 8.0,
           "streams": 3,
         },
       },

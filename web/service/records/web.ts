@@ -15,6 +15,11 @@ export interface ApiToken {
   name: string;
 }
 
+// The size of all archives of an owner's streams. Live ingest writes it.
+export interface ArchiveUsage {
+  bytes: number;
+}
+
 // One action in the audit log.
 export interface AuditEntry {
   action: string;
@@ -234,6 +239,10 @@ export interface StatusEvent {
 export interface Stream {
   created_unix_ms: number;
   grant: Grant;
+  // Keep rows for this long, if that is longer than their video
+  keep_rows_s?: number | null;
+  // Delete video after this time, such as 7d; broadcasts then become no recordings
+  keep_s?: number | null;
   // Only the SHA-256 of the secret stream key is stored, in hex.
   key_sha256: string;
   // Name of the stream, which its recordings also get
@@ -247,6 +256,10 @@ export interface Stream {
 
 // What the owner of a stream chooses. `vpctl` and the HTTP API accept and list these fields.
 export interface StreamOptions {
+  // Keep rows for this long, if that is longer than their video
+  keep_rows_s?: number | null;
+  // Delete video after this time, such as 7d; broadcasts then become no recordings
+  keep_s?: number | null;
   // Name of the stream, which its recordings also get
   name: string;
   // Recipe of its broadcasts, which may have an HLS ladder, rows and a transform
@@ -274,12 +287,14 @@ export interface User {
 
 // The limits in this object apply to each user separately.
 export interface UserLimits {
-  // A broadcast ends after this time.
-  broadcast_hours: number;
   open_jobs: number;
   open_uploads: number;
+  // The duration of the parts in which a broadcast is archived.
+  part_s: number;
   // Applies to users without a quota of their own. 0 means no limit.
   quota_gb: number;
+  // A broadcast of up to this duration becomes one recording, unless its stream has a retention.
+  recording_hours: number;
   streams: number;
 }
 
@@ -321,6 +336,7 @@ export interface WorkersStatus {
 export interface RecordTypes {
   AlarmStatus: AlarmStatus;
   ApiToken: ApiToken;
+  ArchiveUsage: ArchiveUsage;
   AuditEntry: AuditEntry;
   CachedSum: CachedSum;
   Catalog: Catalog;

@@ -7,7 +7,7 @@ use aws_sdk_s3::{
         ListObjectVersionsOutput, builders::ListObjectVersionsFluentBuilder,
     },
     primitives::DateTime,
-    types::{BucketVersioningStatus, Delete, EncodingType, ObjectIdentifier},
+    types::{BucketVersioningStatus, EncodingType, ObjectIdentifier},
 };
 use bytes::Bytes;
 use percent_encoding::percent_decode_str;
@@ -150,27 +150,12 @@ impl ObjectStore {
         }
 
         for batch in batched.chunks(PAGE_KEYS) {
-            self.delete_batch(bucket, batch).await?;
+            let identify = |Version { key, id, .. }: &&Version| {
+                ObjectIdentifier::builder().key(key).version_id(id)
+            };
+            self.delete_batch(bucket, batch.iter().map(identify).collect()).await?;
         }
         Ok(())
-    }
-
-    async fn delete_batch(&self, bucket: &str, versions: &[&Version]) -> Result<(), StoreError> {
-        let refuse = |key: &str, reason: String| StoreError::Refused {
-            place: format!("{bucket}/{key}"),
-            reason,
-        };
-        let mut batch = Delete::builder().quiet(true);
-        for Version { key, id, .. } in versions {
-            let object = ObjectIdentifier::builder().key(key).version_id(id).build();
-            batch = batch.objects(object.map_err(|error| refuse(key, error.to_string()))?);
-        }
-        let batch = batch.build().map_err(|error| refuse("", error.to_string()))?;
-
-        let answer = self.client.delete_objects().bucket(bucket).delete(batch).send().await;
-        let answer = answer.map_err(|error| classify(bucket, "", error))?;
-        let Some(error) = answer.errors().first() else { return Ok(()) };
-        Err(refuse(error.key().unwrap_or_default(), error.message().unwrap_or_default().to_owned()))
     }
 
     /// Deletes every object whose key begins with `prefix` for good, with all its versions.

@@ -4,7 +4,7 @@
 //! publisher always belongs to the newest recorder, and "the recording" is always the oldest file
 //! of the oldest recorder.
 
-use vp_store::web::quota::Limit;
+use vp_store::web::quota::Level;
 
 use crate::connection::{Closed, Publisher};
 use crate::notice::Notice;
@@ -16,6 +16,8 @@ pub enum Event {
         candidate: Candidate,
         backlog: Option<Backlog>,
     },
+    /// Another connection has presented the right key, and the publisher sends nothing.
+    PublisherSuperseded,
     RecorderStarted(Candidate),
     RecorderNotStarted(Candidate),
     /// The process is to exit, so no admission follows. The next process resumes the broadcast.
@@ -108,7 +110,7 @@ pub struct Backlog {
 pub struct StreamCheck {
     /// The hash of the current key, or `None` if the stream is deleted or its key is revoked.
     pub key_sha256: Option<String>,
-    pub reached_limit: Option<Limit>,
-    pub duration_s: f64,
-    pub max_duration_s: f64,
+    pub quota_level: Level,
+    /// Why browsers may not play the video.
+    pub unplayable_reason: Option<String>,
 }

@@ -132,6 +132,13 @@ impl Channel {
         let candidate = Candidate { publisher: connection.status.publisher.clone(), key_sha256 };
         let backlog = self.measure_backlog().ok();
 
+        // When a phone changes its network, its old connection stays open.
+        if let Some(recorder) = self.recorders.back().filter(|_| self.state.has_publisher())
+            && recorder.is_silent().await
+        {
+            self.report(Event::PublisherSuperseded).await?;
+        }
+
         self.new_connection = Some(connection);
         let result = self.report(Event::Admitted { candidate, backlog }).await;
         self.new_connection = None;
@@ -233,13 +240,12 @@ impl Channel {
     }
 
     async fn check_stream(&mut self) -> anyhow::Result<Event> {
-        let limits = self.services.streams.read_running_limits().await?;
         let record = self.services.streams.read(&self.stream).await?;
+        let broadcast = self.broadcast.as_ref();
         Ok(Event::StreamChecked(StreamCheck {
             key_sha256: record.map(|record| record.key_sha256),
-            reached_limit: self.broadcast.as_mut().and_then(|broadcast| broadcast.quota.poll()),
-            duration_s: self.broadcast.as_ref().map_or(0.0, Broadcast::duration_s),
-            max_duration_s: 3600.0 * limits.broadcast_hours,
+            quota_level: broadcast.map(|broadcast| broadcast.quota.level()).unwrap_or_default(),
+            unplayable_reason: broadcast.and_then(|broadcast| broadcast.unplayable_reason.clone()),
         }))
     }
 
@@ -277,6 +283,7 @@ impl Channel {
         if file.is_first_of_run {
             broadcast.extend(Timeline::interrupt).await?;
         }
+        broadcast.check_playability(&file.recording);
         broadcast.extend(|timeline| timeline.append(file.recording, arrival)).await?;
         Ok(Event::RecordingAppended)
     }

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use vp_store::web::quota::Level;
+
 use super::messages::{Action, Backlog, Candidate, Event, StreamCheck};
 use crate::connection::{Closed, Publisher};
 use crate::notice::Notice;
@@ -10,9 +12,10 @@ use crate::notice::Notice;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// A publisher that returns within this time continues the broadcast.
 const RECONNECT_WINDOW: Duration = Duration::from_secs(60);
-/// This is below `vp_media::live::MAX_RECORDING_S`, so that the recording can still be used.
-const MAX_RECORDING_DURATION: Duration = Duration::from_secs(20);
-/// A recording must fit in memory. This allows 25 Mbit/s for the longest one.
+/// A first recording can take two keyframe intervals. This is below
+/// `vp_media::live::MAX_RECORDING_S`, so that the recording can still be used.
+const MAX_RECORDING_DURATION: Duration = Duration::from_secs(125);
+/// A recording must fit in memory. This allows 8 Mbit/s with a keyframe every minute.
 pub const MAX_RECORDING_BYTES: u64 = 64 << 20;
 /// These files hold about five minutes or more.
 const MAX_BACKLOG_FILES: usize = 330;
@@ -36,6 +39,8 @@ pub struct State {
     /// Why the recordings since `progress_at` were unusable.
     unusable_reason: Option<String>,
     checked_at: Instant,
+    /// What the stream has last said about the connected publisher's video.
+    standing_notice: Notice,
 }
 
 impl State {
@@ -52,6 +57,7 @@ impl State {
             progress_at: now,
             unusable_reason: None,
             checked_at: now,
+            standing_notice: Notice::Connected,
         }
     }
 
@@ -75,6 +81,7 @@ impl State {
     pub fn handle(&mut self, event: Event, now: Instant) -> Vec<Action> {
         match event {
             Event::Admitted { candidate, backlog } => self.consider(candidate, backlog, now),
+            Event::PublisherSuperseded => self.disconnect(Notice::Superseded),
             Event::RecorderStarted(candidate) => self.accept(candidate, now),
             Event::RecorderNotStarted(candidate) => reject(candidate, Some(Notice::Overloaded)),
             Event::StopRequested => self.stop(),
@@ -141,6 +148,7 @@ impl State {
         self.key_sha256 = Some(candidate.key_sha256);
         self.queued_recorders += 1;
         self.note_progress(now);
+        self.standing_notice = Notice::Connected;
         vec![Action::Notify(Notice::Connected)]
     }
 
@@ -218,13 +226,25 @@ impl State {
             vec![]
         } else if self.key_sha256.is_some() && self.key_sha256 != check.key_sha256 {
             self.close(Notice::KeyReplaced)
-        } else if let Some(limit) = check.reached_limit {
-            self.close(Notice::EndedAtLimit(limit))
-        } else if check.duration_s >= check.max_duration_s {
-            self.close(Notice::EndedAtMaxDuration { max_duration_s: check.max_duration_s })
+        } else if self.has_publisher() {
+            self.update_standing_notice(check)
         } else {
             vec![]
         }
+    }
+
+    fn update_standing_notice(&mut self, check: &StreamCheck) -> Vec<Action> {
+        let notice = match (check.quota_level, &check.unplayable_reason) {
+            (Level::Full, _) => Notice::QuotaFull,
+            (Level::Low, _) => Notice::QuotaLow,
+            (Level::Fine, Some(reason)) => Notice::Unplayable(reason.clone()),
+            (Level::Fine, None) => Notice::Connected,
+        };
+        if notice == self.standing_notice {
+            return vec![];
+        }
+        self.standing_notice = notice.clone();
+        vec![Action::Notify(notice)]
     }
 
     fn end_broadcast_if_over(&mut self, now: Instant) -> Vec<Action> {

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use vp_store::web::quota::Limit;
+use vp_store::web::quota::Level;
 
 use super::messages::Action::{self, *};
 use super::messages::Event::{self, *};
@@ -87,9 +87,8 @@ fn backlog(file_bytes: &[&[u64]]) -> Backlog {
 fn passing_check() -> StreamCheck {
     StreamCheck {
         key_sha256: Some("key".to_owned()),
-        reached_limit: None,
-        duration_s: 99.0,
-        max_duration_s: 100.0,
+        quota_level: Level::Fine,
+        unplayable_reason: None,
     }
 }
 
@@ -160,6 +159,15 @@ fn a_candidate_is_rejected_if_the_stream_is_taken_or_cannot_be_recorded() {
 }
 
 #[test]
+fn a_candidate_replaces_a_silent_publisher() {
+    let replace = vec![NoteDisconnection(Notice::Superseded), Disconnect(publisher("first"))];
+    Scenario::on_air().play([
+        (2, PublisherSuperseded, replace),
+        (2, admission("new"), vec![StartRecorder(candidate("new"))]),
+    ]);
+}
+
+#[test]
 fn a_connection_that_ends_before_its_first_recording_is_still_recorded() {
     Scenario::connected().play([
         (0, HUNG_UP, vec![Notify(Notice::Disconnected)]),
@@ -185,10 +193,10 @@ fn a_publisher_is_disconnected_when_its_connection_or_recorder_fails() {
 #[test]
 fn a_publisher_is_disconnected_without_keyframes_or_with_a_large_backlog() {
     let cases = [
-        (20, backlog(&[&[1]]), None),
-        (21, backlog(&[&[1]]), Some(Notice::NoKeyframe)),
-        (21, backlog(&[&[1, 1], &[]]), Some(Notice::NoKeyframe)),
-        (21, backlog(&[&[1, 1]]), None),
+        (125, backlog(&[&[1]]), None),
+        (126, backlog(&[&[1]]), Some(Notice::NoKeyframe)),
+        (126, backlog(&[&[1, 1], &[]]), Some(Notice::NoKeyframe)),
+        (126, backlog(&[&[1, 1]]), None),
         (1, backlog(&[&[64 << 20]]), None),
         (1, backlog(&[&[1, (64 << 20) + 1]]), Some(Notice::NoKeyframe)),
         (1, backlog(&[&[1; 300], &[1; 30]]), None),
@@ -226,14 +234,14 @@ fn unusable_recordings_explain_a_stall_until_a_usable_one_arrives() {
 
     Scenario::on_air().play([
         (2, unusable(false), skip.clone()),
-        (21, one_file(), disconnection(Notice::UnusableInput(reason()))),
-        (22, unusable(true), vec![CountUnusableRecording, DeleteRecording]),
+        (126, one_file(), disconnection(Notice::UnusableInput(reason()))),
+        (127, unusable(true), vec![CountUnusableRecording, DeleteRecording]),
     ]);
     Scenario::on_air().play([
         (2, unusable(false), skip),
         (4, RecordingAppended, vec![DeleteRecording]),
-        (24, one_file(), vec![]),
-        (25, one_file(), disconnection(Notice::NoKeyframe)),
+        (129, one_file(), vec![]),
+        (130, one_file(), disconnection(Notice::NoKeyframe)),
     ]);
 }
 
@@ -255,29 +263,34 @@ fn records_are_checked_five_seconds_after_the_last_complete_check() {
 }
 
 #[test]
-fn a_new_key_or_a_limit_ends_the_broadcast_and_keeps_what_has_arrived() {
-    let too_long = StreamCheck { duration_s: 100.0, ..passing_check() };
-    let also_full = StreamCheck { reached_limit: Some(Limit::Storage), ..too_long.clone() };
-    let also_new_key = StreamCheck { key_sha256: Some("new".to_owned()), ..also_full.clone() };
-    let cases = [
-        (too_long, Notice::EndedAtMaxDuration { max_duration_s: 100.0 }),
-        (also_full, Notice::EndedAtLimit(Limit::Storage)),
-        (also_new_key, Notice::KeyReplaced),
-    ];
-    for (check, reason) in cases {
-        Scenario::on_air().play([
-            (5, StreamChecked(check), disconnection(reason)),
-            (6, admission("early"), vec![Disconnect(publisher("early"))]),
-            (10, JOB_OPEN, vec![]),
-            (10, FILE_COMPLETE, vec![AppendRecording]),
-            (10, RECORDER_DRAINED, vec![RemoveRecorder]),
-            (10, QueueEmpty, vec![EndBroadcast]),
-            (10, BroadcastEnded, vec![]),
-            (11, admission("next"), vec![StartRecorder(candidate("next"))]),
-            (11, recorder_start("next"), vec![Notify(Notice::Connected)]),
-            (13, FILE_COMPLETE, vec![BeginBroadcast]),
-        ]);
-    }
+fn a_quota_or_an_unplayable_codec_changes_only_the_notice() {
+    let at = |quota_level| StreamChecked(StreamCheck { quota_level, ..passing_check() });
+    let hevc = StreamCheck { unplayable_reason: Some("HEVC".to_owned()), ..passing_check() };
+    Scenario::on_air().play([
+        (5, at(Level::Low), vec![Notify(Notice::QuotaLow)]),
+        (10, at(Level::Low), vec![]),
+        (15, at(Level::Full), vec![Notify(Notice::QuotaFull)]),
+        (16, FILE_COMPLETE, vec![AppendRecording]),
+        (20, at(Level::Fine), vec![Notify(Notice::Connected)]),
+        (25, StreamChecked(hevc), vec![Notify(Notice::Unplayable("HEVC".to_owned()))]),
+    ]);
+}
+
+#[test]
+fn a_new_key_ends_the_broadcast_and_keeps_what_has_arrived() {
+    let new_key = StreamCheck { key_sha256: Some("new".to_owned()), ..passing_check() };
+    Scenario::on_air().play([
+        (5, StreamChecked(new_key), disconnection(Notice::KeyReplaced)),
+        (6, admission("early"), vec![Disconnect(publisher("early"))]),
+        (10, JOB_OPEN, vec![]),
+        (10, FILE_COMPLETE, vec![AppendRecording]),
+        (10, RECORDER_DRAINED, vec![RemoveRecorder]),
+        (10, QueueEmpty, vec![EndBroadcast]),
+        (10, BroadcastEnded, vec![]),
+        (11, admission("next"), vec![StartRecorder(candidate("next"))]),
+        (11, recorder_start("next"), vec![Notify(Notice::Connected)]),
+        (13, FILE_COMPLETE, vec![BeginBroadcast]),
+    ]);
 }
 
 #[test]

@@ -17,7 +17,9 @@ use crate::encode::video_outputs::{Branch, map_outputs, split_into};
 use crate::model::aac::AAC_FRAME;
 use crate::model::function::{EntryPoint, Window};
 use crate::model::live_chunk::{AUDIO_RATE, CLOCK, LiveChunk, Surroundings};
+use crate::model::live_chunk::{MAX_LAG_SLOTS, count_slot_ticks};
 use crate::model::source::VideoTrack;
+use crate::model::time::to_f64;
 
 /// Gaps and overlaps in the audio are filled or cut only if they are longer than this. It is less
 /// than one packet.
@@ -40,12 +42,19 @@ pub struct LiveCommands<'a> {
 impl LiveCommands<'_> {
     /// Lists the passes that encode the chunk, without the `dropped_renditions` largest videos.
     pub fn list_passes(&self, dropped_renditions: usize, inputs: LiveInputs) -> Vec<Pass> {
-        let has_frames = !self.around.chunk.frames.is_empty();
-        let transform = self.job.renditions.transform().filter(|_| has_frames && inputs.has_video);
-        let Some(index) = transform else {
-            let branches = self.create_branches(self.track, dropped_renditions);
-            let ffmpeg = self.encode(inputs, if has_frames { &branches } else { &[] });
+        let Surroundings { chunk, .. } = self.around;
+        if chunk.is_end_marker() || self.job.renditions.copies_video {
+            let ffmpeg = self.encode(LiveInputs { has_video: false, ..inputs }, &[]);
             return vec![Pass { ffmpeg, function: None }];
+        }
+
+        // Without a frame for the transform, the video is not opened, so none can bypass it.
+        let transform = self.job.renditions.transform();
+        let has_frames = transform.is_none() || !chunk.sent.shown_ticks().is_empty();
+        let inputs = LiveInputs { has_video: inputs.has_video && has_frames, ..inputs };
+        let Some(index) = transform.filter(|_| inputs.has_video) else {
+            let branches = self.create_branches(self.track, dropped_renditions);
+            return vec![Pass { ffmpeg: self.encode(inputs, &branches), function: None }];
         };
 
         let audio = self.encode(LiveInputs { has_video: false, ..inputs }, &[]);
@@ -70,13 +79,14 @@ impl LiveCommands<'_> {
         let time_s = to_rounded_s(called.start);
         let unix_ms = self.around.chunk.wall_clock.to_unix_ms(time_s);
 
-        let gap = json!({"end_s": to_rounded_s(called.end), "reason": reason});
+        let end_s = to_rounded_s(called.end.max(self.around.chunk.ticks.end));
+        let gap = json!({"end_s": end_s, "reason": reason});
         format!("{{\"time_s\": {time_s:?}, \"unix_ms\": {unix_ms}, \"vp_gap\": {gap}}}\n").into()
     }
 
     /// Returns the interval of the timeline that the functions with this entry point need to see.
     pub fn find_decoded_ticks(&self, entry_point: EntryPoint) -> Range<i64> {
-        let mut ticks = self.around.chunk.ticks.clone();
+        let mut ticks = self.around.chunk.sent.ticks.clone();
         for index in self.job.renditions.find_functions(entry_point) {
             let Window { called, decoded } = self.find_window(index);
             if !called.is_empty() {
@@ -112,14 +122,14 @@ impl LiveCommands<'_> {
     }
 
     fn create_function_pass(&self, index: usize, encoder: Option<Args>) -> Pass {
-        let Surroundings { chunk, neighbours, .. } = self.around;
+        let Surroundings { chunk, neighbours } = self.around;
         let Window { called, decoded } = self.find_window(index);
 
         let mut step = FunctionStep::new(self.job.renditions, index, self.track, called);
         step.encoder = encoder;
         step.settings.wall_clock = Some(chunk.wall_clock);
         for neighbour in neighbours {
-            if neighbour.ticks.end <= decoded.start || decoded.end <= neighbour.ticks.start {
+            if intersect(&neighbour.sent.ticks, &decoded).is_empty() {
                 continue;
             }
             let decoder = self.decode_for_function(index, neighbour);
@@ -132,11 +142,13 @@ impl LiveCommands<'_> {
         Pass { ffmpeg: self.decode_for_function(index, chunk), function: Some(step) }
     }
 
-    /// Decodes the chunk or a neighbour, and gives its frames their times on the timeline.
+    /// Decodes the frames that were sent for the chunk or a neighbour, with their own times.
     fn decode_for_function(&self, index: usize, chunk: &LiveChunk) -> Args {
         let function = &self.job.renditions.functions[index];
-        let shift = CLOCK.at(chunk.ticks.start);
-        let decoded = self.find_window(index).decoded;
+        let shift = CLOCK.at(-LiveChunk::VIDEO_OFFSET_TICKS);
+        let needs_shown = self.is_own(chunk) && function.entry_point == EntryPoint::Transform;
+        let ticks = if needs_shown { chunk.sent.shown_ticks() } else { chunk.sent.ticks.clone() };
+        let decoded = intersect(&ticks, &self.find_window(index).decoded);
 
         let mut filters =
             timing::sample(self.track, shift, decoded, function.interval_ticks(self.track));
@@ -156,8 +168,9 @@ impl LiveCommands<'_> {
         let mut track = self.track.clone();
         track.colours = scaling::describe_transformed(&track.colours, size);
 
-        let mut filters = vec![format!("settb={},setpts=PTS-STARTPTS", CLOCK.0)];
+        let mut filters = vec![format!("settb={}", CLOCK.0)];
         filters.extend(scaling::convert_transformed(&track, size));
+        filters.extend(self.conform_frames(0));
         let branches = self.create_branches(&track, dropped_renditions);
 
         let mut args = inputs::set_threads(1);
@@ -198,12 +211,16 @@ impl LiveCommands<'_> {
     fn build_video_graph(&self, available: LiveInputs, branches: &[Branch]) -> Args {
         let chunk = self.around.chunk;
         if available.has_video {
-            return split_into("[0:v:0]", self.prepare_frames(chunk), branches);
+            let mut filters = self.prepare_frames(chunk);
+            filters.extend(self.conform_frames(LiveChunk::VIDEO_OFFSET_TICKS));
+            return split_into("[0:v:0]", filters, branches);
         }
 
         let size = self.track.size;
-        let mut filters = vec![format!("color=black:s={}x{}", size.width, size.height)];
-        filters.extend(self.conform_frames(chunk, 0.0));
+        let filters = vec![
+            format!("color=black:s={}x{}:r={}", size.width, size.height, chunk.rate),
+            format!("trim=end_frame={},settb={}", chunk.frame_count, CLOCK.0),
+        ];
         split_into("", filters, branches)
     }
 
@@ -211,31 +228,47 @@ impl LiveCommands<'_> {
         // The log of `showinfo` tells whether there are closed captions.
         let mut filters = vec!["showinfo=checksum=0".to_owned()];
         filters.extend(timing::deinterlace(self.track));
-        filters.extend(self.conform_frames(chunk, LiveChunk::VIDEO_ORIGIN_S));
-        filters
-    }
-
-    /// Yields exactly the frames of a chunk, from time 0, and fills gaps with the previous frame.
-    /// `origin_s` is the time of frame 0 in the input.
-    fn conform_frames(&self, chunk: &LiveChunk, origin_s: f64) -> Vec<String> {
-        let mut filters = vec![format!("setpts=PTS-round({origin_s}/TB)")];
         if self.is_own(chunk) {
             // Each frame gets a key, because the filter prints only frames that have metadata.
             filters.push("metadata=add:key=decoded:value=1".to_owned());
             filters.push(format!("metadata=print:key=decoded:file={DECODED_FRAMES}"));
         }
-
-        let Range { start, end } = chunk.frames;
-        filters.extend([
-            format!("fps={}:start_time=0:eof_action=pass", chunk.rate),
-            match chunk.black_until {
-                0 => "null".to_owned(),
-                frame => format!("drawbox=color=black:thickness=fill:enable='lt(n,{frame})'"),
-            },
-            format!("tpad=stop_mode=clone:stop={end},trim=start_frame={start}:end_frame={end}"),
-            format!("setpts=PTS-STARTPTS,settb={}", self.track.timing.clock().0),
-        ]);
         filters
+    }
+
+    /// Yields exactly the chunk's frames at its constant rate, from time 0, and fills empty slots
+    /// with the previous frame. The input is `offset_ticks` later than the timeline.
+    fn conform_frames(&self, offset_ticks: i64) -> Vec<String> {
+        let LiveChunk { ticks, rate, frame_count, black_frames, sent, .. } = self.around.chunk;
+        let [start, first_sent, sent_end] =
+            [ticks.start, sent.ticks.start, sent.ticks.end].map(|tick| tick + offset_ticks);
+        let slot_ticks = count_slot_ticks(*rate);
+
+        // This is the rule of `FrameGrid`. Variable 0 has the nearest slot, and 1 the next free
+        // one. Here slots count from 1, because 0 takes the frames before the chunk.
+        let nearest = format!("st(0,max(round((PTS-{start})/{slot_ticks}),0))");
+        let own_slot = format!("{nearest};st(1,clip(ld(1),ld(0),ld(0)+{MAX_LAG_SLOTS})+1)");
+        let end = frame_count + 1;
+        let slot = format!("if(lt(PTS,{first_sent}),0,if(gte(PTS,{sent_end}),{end},{own_slot}))");
+
+        // Slot 0 is output only if no other has a frame, because its copy of the first frame would
+        // take that frame's closed captions.
+        let hidden = u64::from(sent.count == 0);
+        let first_s = (1 - hidden) as f64 / to_f64(*rate);
+        let output_end = frame_count + hidden;
+        vec![
+            format!("setpts='round({slot_ticks}*{slot})'"),
+            format!("fps={rate}:start_time={first_s:.6}:eof_action=pass"),
+            match black_frames {
+                0 => "null".to_owned(),
+                count => {
+                    format!("drawbox=color=black:thickness=fill:enable='lt(n,{})'", count + hidden)
+                }
+            },
+            format!("tpad=stop_mode=clone:stop={end}"),
+            format!("trim=start_frame={hidden}:end_frame={output_end}"),
+            format!("setpts=PTS-STARTPTS,settb={}", self.track.timing.clock().0),
+        ]
     }
 
     /// `track` describes the frames that reach the branches.
@@ -253,4 +286,8 @@ impl LiveCommands<'_> {
             })
             .collect()
     }
+}
+
+fn intersect(one: &Range<i64>, other: &Range<i64>) -> Range<i64> {
+    one.start.max(other.start)..one.end.min(other.end)
 }

@@ -13,6 +13,8 @@ use crate::model::time::TimeBase;
 
 /// A packet that is nearer than this to the end of the last one follows it without a gap.
 const MAX_JITTER_S: f64 = 0.06;
+/// This applies instead to a publisher that reads a clock, because it may send audio in bursts.
+const MAX_CLOCK_JITTER_S: f64 = 0.15;
 /// The video follows the clock of the audio once the two have drifted this far apart.
 const MAX_DRIFT_S: f64 = 0.01;
 /// RTMP rounds timestamps to milliseconds.
@@ -72,6 +74,7 @@ impl AudioBuffer {
         let duration = format.packet_samples;
         let packet_s = clock.seconds(duration.into());
         let is_exact = has_exact_timestamps(packets, packet_s);
+        let max_jitter_s = if is_exact { MAX_JITTER_S } else { MAX_CLOCK_JITTER_S };
 
         let mut drift_s = 0.0;
         let memory_bytes = |data: &[u8]| data.len() + size_of::<Sample>();
@@ -79,7 +82,7 @@ impl AudioBuffer {
         for packet in packets {
             bytes += memory_bytes(&packet.data);
             let gap_s = packet.time_s - self.end_s();
-            let is_misplaced = gap_s < -MAX_JITTER_S || !allowed_s.contains(&packet.time_s);
+            let is_misplaced = gap_s < -max_jitter_s || !allowed_s.contains(&packet.time_s);
             if is_misplaced || bytes > MAX_BYTES {
                 placement.dropped_s += packet_s;
                 continue;
@@ -93,7 +96,7 @@ impl AudioBuffer {
 
             let mut dts = clock.ticks(packet.time_s);
             match self.packets.last_mut() {
-                Some((last, _)) if jitter_s < MAX_JITTER_S => {
+                Some((last, _)) if jitter_s < max_jitter_s => {
                     last.duration = last.duration.saturating_add(missing.saturating_mul(duration));
                     dts = last.dts + i64::from(last.duration);
                     drift_s -= jitter_s / packets.len() as f64;

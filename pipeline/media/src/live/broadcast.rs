@@ -8,7 +8,7 @@ use crate::error::{BadVideo, bad};
 use crate::model::edits::Edits;
 use crate::model::function::EntryPoint;
 use crate::model::live_chunk::{AUDIO_RATE, CLOCK, LiveChunk};
-use crate::model::recipe::{Codec, Kind, Recipe};
+use crate::model::recipe::{Codec, Kind, LiveVideo, Recipe};
 use crate::model::renditions::{Package, Renditions};
 use crate::model::source::{AudioTrack, Label, Mix, Source, Timing, VideoTrack};
 use crate::model::time::to_f64;
@@ -18,6 +18,7 @@ use crate::plan::cost::Cost;
 pub const RECIPE: &str = "live stream";
 /// The name of the MP4 output. It repackages the highest HLS rendition, so it needs no encoder.
 pub const MP4: &str = "recording.mp4";
+pub const MP4_STEM: &str = "recording";
 
 const RECIPE_YAML: &str = "{summary: Live stream, outputs: [{name: hls.m3u8, kind: hls}]}";
 /// These are divided by 1001.
@@ -30,7 +31,8 @@ pub fn recipe() -> Recipe {
     Recipe::parse(RECIPE, RECIPE, RECIPE_YAML).expect("the recipe is valid")
 }
 
-/// Returns a recipe as a broadcast runs it. One that makes only rows also gets the usual ladder.
+/// Returns a recipe as a broadcast runs it. One without a ladder gets the usual one, unless it
+/// says that it keeps no video.
 ///
 /// # Errors
 /// The recipe cannot run live. The reason begins in lower case, and has no full stop.
@@ -42,6 +44,10 @@ pub fn adapt_recipe(mut own: Recipe) -> Result<Recipe, String> {
     };
     if own.edits != Edits::default() {
         return refuse("it has edits");
+    }
+
+    if own.transform.is_some() && !own.live_video.is_ladder() {
+        return refuse("a transform needs `live_video: ladder`");
     }
 
     let mut has_ladder = false;
@@ -59,23 +65,29 @@ pub fn adapt_recipe(mut own: Recipe) -> Result<Recipe, String> {
         }
     }
 
-    if !has_ladder {
+    if own.live_video == LiveVideo::None {
+        own.outputs.retain(|output| matches!(output.kind, Kind::Rows { .. }));
+        if own.outputs.is_empty() {
+            return refuse("it keeps neither video nor rows");
+        }
+    } else if !has_ladder {
         own.outputs.extend(recipe().outputs);
     }
     Ok(own)
 }
 
-/// Returns how much video must follow a chunk before the functions with this entry point can run,
-/// or `None` if there are none.
-pub fn find_lookahead_s(
+/// Returns how many seconds and how many frames must follow a chunk before the functions with this
+/// entry point can run, or `None` if there are none.
+pub fn find_lookahead(
     renditions: &Renditions,
     track: &VideoTrack,
     entry_point: EntryPoint,
-) -> Option<f64> {
+) -> Option<(f64, u32)> {
     let functions =
-        renditions.find_functions(entry_point).map(|index| &renditions.functions[index]);
-    let ticks = functions.map(|function| function.count_lookahead_ticks(track)).max()?;
-    Some(CLOCK.seconds(ticks))
+        || renditions.find_functions(entry_point).map(|index| &renditions.functions[index]);
+    let ticks = functions().map(|applied| applied.count_lookahead_ticks(track)).max()?;
+    let frames = functions().map(|applied| applied.function.interface.frames_after).max()?;
+    Some((CLOCK.seconds(ticks), frames))
 }
 
 /// Estimates the CPU time of a chunk's rows, or of its encoding with any transform.
@@ -89,19 +101,33 @@ pub fn estimate_cost_s(
         EntryPoint::Rows => Renditions::default(),
         EntryPoint::Transform => renditions.clone(),
     };
+    if renditions.copies_video {
+        own.videos.clear();
+    }
     own.functions.clone_from(&renditions.functions);
     own.functions.retain(|function| function.entry_point == entry_point);
 
-    let excerpt = with_duration(source, chunk.video_s(), chunk.frame_count(), chunk.rate);
+    let excerpt = with_duration(source, chunk.video_s(), chunk.frame_count, chunk.rate);
     Cost::estimate(&excerpt, &own).total_s()
 }
 
-/// Plans the HLS ladder, and adds the output [`MP4`].
+/// Plans the HLS ladder or the copy that takes its place, and adds the output [`MP4`].
 ///
 /// # Errors
 /// The source has no video.
 pub fn plan_renditions(recipe: &Recipe, source: &Source) -> Result<Renditions, BadVideo> {
     let mut renditions = Renditions::new(recipe, source)?;
+    match recipe.live_video {
+        LiveVideo::Ladder => {}
+        LiveVideo::None => return Ok(renditions),
+        LiveVideo::Copy => {
+            renditions.copies_video = true;
+            renditions.videos.truncate(1);
+            renditions.videos[0].size = video_track(source)?.size;
+            renditions.packages.retain(|(_, package)| matches!(package, Package::Rows { .. }));
+        }
+    }
+
     let mp4 =
         Package::Mp4 { video: Some(0), audios: vec![0], has_subtitles: false, has_chapters: false };
     renditions.packages.push((MP4.to_owned(), mp4));
@@ -203,9 +229,12 @@ mod tests {
     fn a_recipe_that_cannot_run_live_is_refused_with_the_reason() {
         const HLS: &str = "{name: a.m3u8, kind: hls}";
         const ROWS: &str = "{name: r.jsonl, kind: rows, function: own}";
-        let cases: [(&str, Result<&str, &str>); 7] = [
+        let cases: [(&str, Result<&str, &str>); 10] = [
             (&format!("[{HLS}, {ROWS}], transform: own"), Ok("a.m3u8 r.jsonl")),
             (&format!("[{ROWS}]"), Ok("r.jsonl hls.m3u8")),
+            (&format!("[{HLS}, {ROWS}], live_video: none"), Ok("r.jsonl")),
+            (&format!("[{HLS}], live_video: none"), Err("neither video nor rows")),
+            (&format!("[{HLS}], live_video: copy, transform: own"), Err("a transform needs")),
             ("[{name: a.jpg, kind: poster}]", Err("a.jpg is of the kind `poster`")),
             (&format!("[{HLS}, {{name: b.m3u8, kind: hls}}]"), Err("b.m3u8 is a second ladder")),
             ("[{name: a.m3u8, kind: hls, mute: true}]", Err("a.m3u8 is muted")),

@@ -2,6 +2,7 @@
 
 use num_rational::Rational64;
 
+use crate::model::live_chunk::{CLOCK, MAX_LAG_SLOTS, count_slot_ticks};
 use crate::model::time::to_f64;
 
 const MAX_RATE: i64 = 60;
@@ -12,7 +13,7 @@ pub(super) const COMMON_RATES: [i64; 10] = [10, 12, 15, 20, 24, 25, 30, 48, 50, 
 const TOLERANCE_S: f64 = 0.035;
 
 /// Assigns frames to *slots*, the frame intervals of a constant rate. An empty slot repeats the
-/// frame before it.
+/// frame before it. `LiveCommands::conform_frames` has ffmpeg assign them in the same way.
 pub(super) struct FrameGrid {
     pub rate: Rational64,
     /// The slot of each frame in presentation order. If frames share a slot, the last one is shown.
@@ -23,40 +24,38 @@ pub(super) struct FrameGrid {
 
 impl FrameGrid {
     /// Chooses the lowest rate from `min_rate` on at which all frames fit, or else the highest.
-    /// `times_s` must ascend, and count from the start of slot 0.
-    pub fn choose(times_s: &[f64], min_rate: Rational64) -> Self {
+    /// `ticks` must ascend, and count from the start of slot 0.
+    pub fn choose(ticks: &[i64], min_rate: Rational64) -> Self {
         let mut rates = vec![min_rate];
         rates.extend(COMMON_RATES.map(Rational64::from).iter().filter(|rate| **rate > min_rate));
 
         for rate in rates {
-            let grid = Self::place(times_s, rate);
+            let grid = Self::place(ticks, rate);
             if grid.fits {
                 return grid;
             }
         }
-        Self::place(times_s, MAX_RATE.into())
+        Self::place(ticks, MAX_RATE.into())
     }
 
-    fn place(times_s: &[f64], rate: Rational64) -> Self {
+    fn place(ticks: &[i64], rate: Rational64) -> Self {
         // The last slot of the previous grid can reach beyond the first frame of this one. That lag
         // is tolerated at first, and must be caught up by the last frame.
         let longest_slot_s = 1.0 / COMMON_RATES[0] as f64;
-        let first_s = times_s.first().copied().unwrap_or_default();
+        let first_s = CLOCK.seconds(ticks.first().copied().unwrap_or_default());
         let initial_lag_s = (-first_s - TOLERANCE_S / 2.0).clamp(0.0, longest_slot_s);
 
         let mut grid = Self { rate, slots: Vec::new(), fits: true };
-        for (index, time_s) in times_s.iter().enumerate() {
-            let nearest_slot = (time_s * to_f64(rate)).round() as u64;
-            let free_slot = nearest_slot.max(grid.end());
-            let error_s = (free_slot as f64 / to_f64(rate) - time_s).abs();
-            let remaining_share = 1.0 - index as f64 / times_s.len() as f64;
+        let slot_ticks = count_slot_ticks(rate);
+        for (index, tick) in ticks.iter().enumerate() {
+            let nearest_slot = (*tick as f64 / slot_ticks).round() as u64;
+            let slot = grid.end().clamp(nearest_slot, nearest_slot + MAX_LAG_SLOTS);
+            let error_s = (slot as f64 / to_f64(rate) - CLOCK.seconds(*tick)).abs();
+            let remaining_share = 1.0 - index as f64 / ticks.len() as f64;
 
-            if error_s <= TOLERANCE_S + initial_lag_s * remaining_share {
-                grid.slots.push(free_slot);
-            } else {
-                grid.slots.push(free_slot.saturating_sub(1));
-                grid.fits = false;
-            }
+            let is_near = error_s <= TOLERANCE_S + initial_lag_s * remaining_share;
+            grid.fits &= is_near && slot >= grid.end();
+            grid.slots.push(slot);
         }
         grid
     }
@@ -79,7 +78,7 @@ mod tests {
     #[test]
     fn the_rate_rises_until_every_frame_is_shown() {
         let times = |count, time_s: fn(f64) -> f64| {
-            (0..count).map(f64::from).map(time_s).collect::<Vec<_>>()
+            (0..count).map(f64::from).map(|n| CLOCK.ticks(time_s(n))).collect::<Vec<_>>()
         };
         // Each case has the times, the broadcast's rate, the chosen rate, and the frames shown.
         let cases = [
@@ -89,10 +88,10 @@ mod tests {
             ("slower than at first", times(10, |n| n / 5.0), 30, 30, 10),
             ("with holes", times(50, |n| (n + (n / 8.0).floor()) / 30.0), 25, 30, 50),
             ("after a long slot", times(60, |n| n / 30.0 - 0.067), 10, 48, 60),
-            ("too fast", times(240, |n| n / 120.0), 60, 60, 122),
+            ("too fast", times(240, |n| n / 120.0), 60, 60, 123),
         ];
-        for (name, times_s, min_rate, rate, shown) in cases {
-            let grid = FrameGrid::choose(&times_s, Rational64::from(min_rate));
+        for (name, ticks, min_rate, rate, shown) in cases {
+            let grid = FrameGrid::choose(&ticks, Rational64::from(min_rate));
             assert_eq!((grid.rate, grid.filled_slots().count()), (rate.into(), shown), "{name}");
         }
     }

@@ -7,8 +7,10 @@
 mod audio;
 mod audio_format;
 mod broadcast;
+mod cutter;
 mod grid;
 mod mux;
+mod notes;
 mod recorder;
 mod recording;
 mod timeline;
@@ -16,11 +18,13 @@ mod timeline;
 mod timeline_tests;
 
 pub use broadcast::{
-    MP4, RECIPE, adapt_recipe, describe_broadcast, estimate_cost_s, find_lookahead_s,
+    MP4, MP4_STEM, RECIPE, adapt_recipe, describe_broadcast, estimate_cost_s, find_lookahead,
     plan_renditions, recipe, video_track, with_duration,
 };
+pub use cutter::{Cutting, TARGET_DURATION_S};
 pub use recorder::{
-    CODEC_ADVICE, Protocol, build_recorder_arguments, explain_log_line, is_first_of_run,
+    AudioMode, CODEC_ADVICE, FLV_PROBE_MS, MAX_KEYFRAME_WAIT_S, NO_VIDEO, Protocol,
+    build_recorder_arguments, explain_log_line, is_first_of_run,
 };
 pub use recording::Recording;
-pub use timeline::{Arrival, ChunkBatch, MAX_RECORDING_S, TARGET_DURATION_S, Timeline};
+pub use timeline::{Arrival, ChunkBatch, MAX_RECORDING_S, Timeline};

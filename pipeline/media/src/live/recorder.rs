@@ -5,7 +5,11 @@ use crate::encode::args::args;
 /// The advice for a publisher whose stream cannot be recorded.
 pub const CODEC_ADVICE: &str =
     "Send H.264 with AAC or MP3 (ffmpeg: -c:v libx264 -c:a aac), or use SRT for HEVC.";
-pub(super) const NO_VIDEO: &str = "The stream has no pictures.";
+pub const NO_VIDEO: &str = "The stream has no video.";
+/// Cameras that save bits send a keyframe only once a minute.
+pub const MAX_KEYFRAME_WAIT_S: f64 = 65.0;
+/// The recorder looks this long for the tracks of FLV.
+pub const FLV_PROBE_MS: i32 = 2500;
 
 /// How a publisher connects. The recorder gets FLV from RTMP, and MPEG-TS from SRT.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -14,13 +18,32 @@ pub enum Protocol {
     Srt,
 }
 
+/// What the recorder does with the audio.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AudioMode {
+    Copy,
+    /// It becomes AAC, because MP4 cannot hold its codec.
+    Encode,
+}
+
 /// Builds the arguments with which ffmpeg remuxes its standard input into recordings. `run` numbers
 /// the ffmpeg processes of one connection, so that the names of all their files sort by time.
-pub fn build_recorder_arguments(protocol: Protocol, run: u64) -> Vec<String> {
+pub fn build_recorder_arguments(
+    protocol: Protocol,
+    audio_mode: AudioMode,
+    run: u64,
+) -> Vec<String> {
     // A track that begins later than `-analyzeduration` is not recorded.
     let demuxer = match protocol {
-        Protocol::Rtmp => args!["-analyzeduration", "2500k", "-f", "live_flv"],
-        Protocol::Srt => args!["-analyzeduration", "12M", "-scan_all_pmts", 0, "-f", "mpegts"],
+        Protocol::Rtmp => args!["-analyzeduration", 1000 * FLV_PROBE_MS, "-f", "live_flv"],
+        Protocol::Srt => {
+            let probe_us = 1e6 * MAX_KEYFRAME_WAIT_S;
+            args!["-analyzeduration", probe_us, "-scan_all_pmts", 0, "-f", "mpegts"]
+        }
+    };
+    let audio_encoder = match audio_mode {
+        AudioMode::Copy => Vec::new(),
+        AudioMode::Encode => args!["-af", "aresample=48000:async=1", "-c:a", "aac"],
     };
     let mp4_options = [
         "movflags=+delay_moov+frag_discont+default_base_moof+skip_trailer",
@@ -33,7 +56,7 @@ pub fn build_recorder_arguments(protocol: Protocol, run: u64) -> Vec<String> {
 
     [
         args!["-nostdin", "-v", "warning", "-protocol_whitelist", "pipe"],
-        args!["-probesize", "32M", "-fpsprobesize", 0],
+        args!["-probesize", "64M", "-fpsprobesize", 0],
         // Probing decodes a few frames. 8K passes here, so that it can be refused with a reason.
         args!["-max_pixels", "40M"],
         // ffmpeg still removes jumps back, but does not take a pause of one track for a jump ahead.
@@ -42,6 +65,7 @@ pub fn build_recorder_arguments(protocol: Protocol, run: u64) -> Vec<String> {
         args!["-i", "pipe:0", "-map", "0:v:0", "-map", "0:a:0?"],
         // Second tracks, and frames before the first keyframe, are copied only to be counted.
         args!["-map", "0:v:1?", "-map", "0:a:1?", "-c", "copy", "-copyinkf"],
+        audio_encoder,
         args!["-max_interleave_delta", "3M", "-f", "segment", "-segment_time", "0.9"],
         args!["-segment_format_options", mp4_options.join(":"), format!("{run:09}-%09d.mp4")],
     ]

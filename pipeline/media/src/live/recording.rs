@@ -59,10 +59,12 @@ impl Recording {
         }
 
         let first_track = |kind| movie.tracks.iter().find(|track| track.has_handler(kind));
-        let has_keyframe = |track: &&Track| track.samples.iter().any(|sample| sample.is_keyframe);
-        let Some(video) = first_track(b"vide").filter(has_keyframe) else {
+        let Some(video) = first_track(b"vide").filter(|track| !track.samples.is_empty()) else {
             return Ok(bad(NO_VIDEO)?);
         };
+        if !video.samples.iter().any(|sample| sample.is_keyframe) {
+            return Ok(bad("Its video has no keyframe.")?);
+        }
         let audio = first_track(b"soun");
 
         let last_pts = video.samples.iter().map(Sample::pts).max().unwrap_or_default();

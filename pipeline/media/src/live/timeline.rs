@@ -1,29 +1,25 @@
 //! Places the recordings of a broadcast on one timeline, and cuts it into chunks.
 //!
-//! A *recording* is a short fragmented MP4 that ffmpeg has cut from the incoming stream. A *slot*
-//! is one frame interval at the constant frame rate of a chunk.
+//! A *recording* is a short fragmented MP4 that ffmpeg has cut from the incoming stream.
 
 use std::mem;
 
 use super::audio::AudioBuffer;
-use super::grid::FrameGrid;
+use super::cutter::{CHUNK_S, Cutting, MIN_CHUNK_S};
 use super::mux::write_video;
+use super::notes::{AUDIO_OVERHANG_S, write_notes};
+use super::recorder::MAX_KEYFRAME_WAIT_S;
 use super::recording::{Packet, Recording, first_time_s, last_time_s};
-use crate::container::mp4::coded_size;
+use crate::container::mp4::is_same_video_format;
 use crate::model::aac::OVERLAP_BEFORE;
-use crate::model::live_chunk::{CLOCK, LiveChunk, Totals, WallClock, aac_frames_to_s};
+use crate::model::live_chunk::{CLOCK, LiveChunk, SentFrames, Totals, WallClock, aac_frames_to_s};
 use crate::model::losses::{Loss, Losses};
-use crate::model::source::{Size, VideoTrack};
+use crate::model::source::VideoTrack;
 use crate::model::time::to_f64;
 
-/// One recording extends the timeline by at most this many seconds.
-pub const MAX_RECORDING_S: f64 = 30.0;
-/// The nominal duration of a chunk. Every chunk lasts less than one and a half times this.
-const CHUNK_S: f64 = 2.0;
-/// The `EXT-X-TARGETDURATION` of live playlists, which follows from `CHUNK_S`.
-pub const TARGET_DURATION_S: u32 = 3;
-/// Less video than this waits for the next recording, because each chunk costs a task.
-const MIN_CHUNK_S: f64 = 1.4;
+/// One recording extends the timeline by at most this many seconds. The first one can have audio
+/// from before its keyframe.
+pub const MAX_RECORDING_S: f64 = 2.0 * MAX_KEYFRAME_WAIT_S;
 /// More video than this does not wait, however short it is.
 const MAX_PENDING_BYTES: usize = 16 << 20;
 
@@ -35,11 +31,6 @@ const MAX_SPEED: f64 = 1.01;
 
 /// The audio of a chunk ends this long before its video, because the encoder needs what follows.
 const AUDIO_DELAY_S: f64 = 0.6;
-/// Audio and video never begin or end at the same instant. Audio that sticks out by no more than
-/// this is trimmed, and does not extend the video.
-const AUDIO_OVERHANG_S: f64 = 0.15;
-/// The user gets a note if keyframes are further apart than this.
-const LONG_GOP_S: f64 = 4.5;
 
 /// Consecutive chunks that are transcoded from the same input.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,20 +51,16 @@ pub struct Arrival {
     pub completed_unix_s: f64,
 }
 
-/// Where the chunks of a batch find their media in its input.
-struct InputLayout {
-    preroll_frames: u64,
-    video_bytes: u64,
-    audio_origin_s: i64,
-}
-
 /// The growing end of a broadcast: where its chunks stop, and the packets that are in none yet.
 #[derive(Clone)]
 pub struct Timeline {
     video_track: VideoTrack,
+    cutting: Cutting,
     next_number: u64,
     /// Where the video of the last chunk ends.
     end_tick: i64,
+    /// The time of the last frame in any chunk.
+    last_frame_tick: Option<i64>,
     /// Where the audio of the last chunk ends, in AAC frames.
     end_audio_frame: i64,
     totals: Totals,
@@ -94,6 +81,8 @@ pub struct Timeline {
 
     /// The content of the video's `stsd` box.
     description: Vec<u8>,
+    /// The [`LiveChunk::format`] of the next chunk.
+    format: u64,
     /// The frames that are in no chunk yet, in decoding order. Their times are on the timeline.
     pending: Vec<Packet>,
     /// The GOP before `pending` is kept, because the next chunk may need it as preroll.
@@ -106,7 +95,7 @@ pub struct Timeline {
 impl Timeline {
     /// Begins a timeline for the video track that `describe_broadcast` has returned, or resumes it
     /// after the `last` chunk of another process. What that process still held is lost.
-    pub fn new(video_track: &VideoTrack, last: Option<&LiveChunk>) -> Self {
+    pub fn new(video_track: &VideoTrack, cutting: Cutting, last: Option<&LiveChunk>) -> Self {
         let mut totals = Totals::default();
         if let Some(last) = last {
             totals = last.totals.clone();
@@ -116,6 +105,9 @@ impl Timeline {
         let end_tick = last.map_or(0, |last| last.ticks.end);
         Self {
             video_track: video_track.clone(),
+            cutting,
+            last_frame_tick: last.and_then(|last| last.sent.last_tick()),
+            format: last.map_or(0, |last| last.format),
             next_number: last.map_or(0, |last| last.number + 1),
             end_tick,
             end_audio_frame: last.map_or(0, |last| last.audio_frames.end),
@@ -141,6 +133,15 @@ impl Timeline {
         if self.next_number == 0 {
             self.totals.losses.add(Loss::IngestFailures, 1);
         }
+    }
+
+    /// Leaves room for the chunks before this number, whose records are damaged.
+    pub fn skip_to(&mut self, number: u64) {
+        let skipped_s = CHUNK_S * number.saturating_sub(self.next_number) as f64;
+        self.next_number = self.next_number.max(number);
+        self.end_tick += CLOCK.ticks(skipped_s);
+        self.end_audio_frame += (skipped_s / aac_frames_to_s(1)) as i64;
+        self.earlier_connections_s += skipped_s;
     }
 
     /// Returns the duration of all chunks so far.
@@ -171,11 +172,15 @@ impl Timeline {
         }
         self.origin_unix_s = arrival.completed_unix_s - last_time_s(&recording.frames);
         self.count_track_losses(&recording);
-        self.notes = write_notes(&recording, self.video_track.size);
+        self.notes = write_notes(&recording, self.video_track.size, self.cutting);
 
         let dropped_frames = drop_after(&mut recording, limit_s);
         self.totals.losses.add(Loss::FramesAheadOfTime, dropped_frames as u64);
         self.add_audio(&recording, limit_s);
+        let is_same_format = is_same_video_format(&self.description, &recording.description);
+        if !is_same_format && self.cutting != Cutting::ConstantRate {
+            self.format = self.next_number;
+        }
         self.description = recording.description;
         self.pending.extend(recording.frames);
 
@@ -185,7 +190,7 @@ impl Timeline {
         if dropped_frames > 0 {
             // Without a minimum, the timestamps of a publisher could cause a task for each frame.
             self.flush(if self.pending.is_empty() { 0.0 } else { MIN_CHUNK_S })
-        } else if pending_s >= MIN_CHUNK_S || pending_bytes > MAX_PENDING_BYTES {
+        } else if pending_s >= self.cutting.min_chunk_s() || pending_bytes > MAX_PENDING_BYTES {
             self.cut(0.0)
         } else {
             None
@@ -284,7 +289,7 @@ impl Timeline {
         self.totals.losses.add(Loss::FramesWithoutKeyframe, (received - frames.len()) as u64);
 
         let audio_lead_s = keyframe_s - first_time_s(audio);
-        if audio_lead_s > MAX_RECORDING_S / 2.0 {
+        if audio_lead_s > MAX_KEYFRAME_WAIT_S {
             // This audio stays before the timeline, and `add_audio` counts it.
             return self.duration_s() - keyframe_s;
         }
@@ -319,70 +324,46 @@ impl Timeline {
 
     /// Turns the pending frames into chunks that together last at least `min_duration_s`.
     fn cut(&mut self, min_duration_s: f64) -> Option<ChunkBatch> {
-        let frames = mem::take(&mut self.pending);
-        let start_s = self.duration_s();
-        let mut times_s: Vec<f64> = frames.iter().map(|frame| frame.time_s - start_s).collect();
-        times_s.sort_by(f64::total_cmp);
+        let mut frames = mem::take(&mut self.pending);
+        let frame_ticks = separate_times(&mut frames, self.last_frame_tick);
+        let rate = self.video_track.timing.rate;
+        let spans = self.cutting.divide(&frame_ticks, self.end_tick, rate, min_duration_s);
+        let first_span = spans.first()?;
 
-        let grid = FrameGrid::choose(&times_s, self.video_track.timing.rate);
-        let min_slots = (min_duration_s * to_f64(grid.rate)).ceil() as u64;
-        let slot_count = grid.end().max(min_slots);
-        if slot_count == 0 {
-            return None;
-        }
-
-        let surplus_frames = frames.len() - grid.filled_slots().count();
-        self.totals.losses.add(Loss::FramesAboveMaxRate, surplus_frames as u64);
-        self.totals.highest_rate = self.totals.highest_rate.max(grid.rate);
-
-        let preroll = if needs_preroll(&frames, &grid) { &self.previous_gop[..] } else { &[] };
-        let video = write_video(&self.video_track, &self.description, preroll, &frames, &grid);
-        let layout = InputLayout {
-            preroll_frames: preroll.len() as u64,
-            video_bytes: video.len() as u64,
-            audio_origin_s: self.audio_origin_s(),
-        };
-        let audio = self.audio.write_from(layout.audio_origin_s);
-
-        let last_keyframe = frames.iter().rposition(|frame| frame.is_keyframe).unwrap_or_default();
-        self.previous_gop = frames[last_keyframe..].to_vec();
-
-        let chunks = self.split_into_chunks(&grid, slot_count, &layout);
-        self.earliest_unix_s = self.arrived_unix_s;
-        Some(ChunkBatch { input: [video, audio].concat(), chunks, notes: self.notes.clone() })
-    }
-
-    /// Divides the slots evenly into chunks of about [`CHUNK_S`], and advances past them.
-    fn split_into_chunks(
-        &mut self,
-        grid: &FrameGrid,
-        slot_count: u64,
-        layout: &InputLayout,
-    ) -> Vec<LiveChunk> {
-        let rate = to_f64(grid.rate);
-        let chunk_count = (slot_count as f64 / rate / CHUNK_S).round().max(1.0) as u64;
-        let start_tick = self.end_tick;
-        // At the start of a broadcast there is no earlier frame that empty slots could repeat.
-        let black_until = if start_tick == 0 { grid.filled_slots().next().unwrap_or(0) } else { 0 };
+        // The GOP before is also decoded if these frames refer to it, or if it is still shown.
+        let needs_preroll = first_span.empty_slots > 0 || begins_open_gop(&frames);
+        let preroll = if needs_preroll { &self.previous_gop[..] } else { &[] };
+        let mut has_previous_frame = !preroll.is_empty();
+        let video = write_video(&self.video_track, &self.description, &[preroll, &frames].concat());
+        let audio_origin_s = self.audio_origin_s();
+        let audio = self.audio.write_from(audio_origin_s);
 
         let mut chunks = Vec::new();
-        for index in 0..chunk_count {
-            let slots = slot_count * index / chunk_count..slot_count * (index + 1) / chunk_count;
-            let end_tick = start_tick + CLOCK.ticks(slots.end as f64 / rate);
-            let received_frames = grid.filled_slots().filter(|slot| slots.contains(slot)).count();
+        for span in spans {
+            let mut sent = SentFrames::new(&frame_ticks[span.frames], self.last_frame_tick);
+            sent.shows_previous = span.empty_slots > 0 && has_previous_frame;
+            has_previous_frame |= sent.count > 0;
+            self.last_frame_tick = sent.last_tick();
 
-            self.totals.frames += slots.end - slots.start;
+            self.totals.frames += span.slots;
+            self.totals.highest_rate = self.totals.highest_rate.max(span.rate);
+            self.totals.losses.add(Loss::FramesAboveMaxRate, span.surplus_frames);
             chunks.push(LiveChunk {
-                rate: grid.rate,
-                frames: layout.preroll_frames + slots.start..layout.preroll_frames + slots.end,
-                received_frames: received_frames as u64,
-                black_until,
-                video_bytes: layout.video_bytes,
-                audio_origin_s: layout.audio_origin_s,
-                ..self.advance(end_tick, self.audio_delay_s)
+                rate: span.rate,
+                frame_count: span.slots,
+                // At the start of a broadcast there is no frame that empty slots could repeat.
+                black_frames: if sent.previous_tick.is_none() { span.empty_slots } else { 0 },
+                sent,
+                video_bytes: video.len() as u64,
+                audio_origin_s,
+                ..self.advance(span.end_tick, self.audio_delay_s)
             });
         }
-        chunks
+
+        let last_keyframe = frames.iter().rposition(|frame| frame.is_keyframe).unwrap_or_default();
+        self.previous_gop = frames.split_off(last_keyframe);
+        self.earliest_unix_s = self.arrived_unix_s;
+        Some(ChunkBatch { input: [video, audio].concat(), chunks, notes: self.notes.clone() })
     }
 
     /// Moves the end of the timeline to `end_tick`, and returns the chunk for that interval. The
@@ -398,9 +379,10 @@ impl Timeline {
             ticks: self.end_tick..end_tick,
             wall_clock: WallClock::new(self.origin_unix_s, self.earliest_unix_s),
             rate: self.video_track.timing.rate,
-            frames: 0..0,
-            received_frames: 0,
-            black_until: 0,
+            frame_count: 0,
+            black_frames: 0,
+            sent: SentFrames::new(&[], self.last_frame_tick),
+            format: self.format,
             audio_frames: self.end_audio_frame..audio_end,
             video_bytes: 0,
             audio_origin_s: 0,
@@ -429,30 +411,19 @@ impl Timeline {
     }
 }
 
-/// Tells the user what is unusual about a recording.
-fn write_notes(recording: &Recording, first_size: Size) -> Vec<String> {
-    let span_s = recording.span_s();
-    let mut notes = Vec::new();
+/// Moves each frame to a tick of its own after `previous_tick`. Returns those ticks, ascending.
+fn separate_times(frames: &mut [Packet], previous_tick: Option<i64>) -> Vec<i64> {
+    let mut by_time: Vec<&mut Packet> = frames.iter_mut().collect();
+    by_time.sort_by(|one, other| one.time_s.total_cmp(&other.time_s));
 
-    // A very short recording can fall between two audio packets.
-    if recording.audio.is_empty() && span_s > AUDIO_OVERHANG_S {
-        notes.push("The stream has no audio.".to_owned());
+    let mut ticks: Vec<i64> = Vec::new();
+    for frame in by_time {
+        let earliest = ticks.last().copied().or(previous_tick).map_or(0, |tick| tick + 1);
+        let tick = CLOCK.ticks(frame.time_s).max(earliest);
+        frame.time_s = CLOCK.seconds(tick);
+        ticks.push(tick);
     }
-    if span_s > LONG_GOP_S {
-        notes.push(format!(
-            "Keyframes are {span_s:.0} s apart, which delays the stream. \
-             Set the keyframe interval of the publisher to 2 s."
-        ));
-    }
-    if let Some(size) = coded_size(&recording.description)
-        && size != first_size
-    {
-        notes.push(format!(
-            "The picture has changed to {} × {}. It is scaled to its first size, {} × {}.",
-            size.width, size.height, first_size.width, first_size.height
-        ));
-    }
-    notes
+    ticks
 }
 
 /// Drops the frames after `limit_s` with their audio, or everything if less than a chunk would
@@ -470,10 +441,8 @@ fn drop_after(Recording { frames, audio, .. }: &mut Recording, limit_s: f64) -> 
     received - frames.len()
 }
 
-/// Whether the GOP before these frames must be decoded too: because they refer to it, as in an open
-/// GOP, or because its last frame is still shown in the first slot.
-fn needs_preroll(frames: &[Packet], grid: &FrameGrid) -> bool {
-    let Some(keyframe) = frames.first() else { return true };
-    let is_open_gop = keyframe.is_recovery_point || first_time_s(frames) < keyframe.time_s;
-    is_open_gop || grid.slots[0] > 0
+/// Whether these frames may refer to the GOP before them.
+fn begins_open_gop(frames: &[Packet]) -> bool {
+    let Some(keyframe) = frames.first() else { return false };
+    keyframe.is_recovery_point || first_time_s(frames) < keyframe.time_s
 }

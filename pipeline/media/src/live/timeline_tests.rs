@@ -1,6 +1,7 @@
 use serde_json::json;
 
 use super::audio_format::AudioFormat;
+use super::cutter::Cutting;
 use super::recording::{Packet, Recording};
 use super::timeline::{Arrival, Timeline};
 use crate::container::InMemory;
@@ -28,7 +29,7 @@ fn new_timeline(last: Option<&LiveChunk>) -> Timeline {
             "start_s": 0, "duration_s": 0, "last_frame_s": 0, "longest_frame_s": 0,
         },
     });
-    Timeline::new(&serde_json::from_value(video_track).unwrap(), last)
+    Timeline::new(&serde_json::from_value(video_track).unwrap(), Cutting::ConstantRate, last)
 }
 
 fn make_packets(start_s: f64, count: u32, duration_s: f64) -> Vec<Packet> {
@@ -133,7 +134,7 @@ fn what_a_recording_cannot_contribute_is_counted() {
         (|gop| gop.frames[49].time_s = 600.0, (Loss::TimestampJumps, 1)),
         (|gop| gop.frames.rotate_right(3), (Loss::FramesWithoutKeyframe, 3)),
         (|gop| gop.frames[1].time_s = -0.04, (Loss::FramesWithoutKeyframe, 1)),
-        (|gop| gop.frames = make_packets(0.0, 240, 2.0), (Loss::FramesAboveMaxRate, 118)),
+        (|gop| gop.frames = make_packets(0.0, 240, 2.0), (Loss::FramesAboveMaxRate, 117)),
         (|gop| gop.audio[50].time_s = 0.5, (Loss::MisplacedAudioMs, 20)),
         (|gop| gop.audio = make_packets(0.0, 92, 2.0), (Loss::MistimedAudioMs, 1960)),
         (|gop| gop.has_extra_tracks = true, (Loss::ExtraTrackMs, 1960)),
@@ -162,6 +163,19 @@ fn the_video_follows_audio_whose_timestamps_drift() {
         let totals = take_last_chunk(timeline).totals;
         assert_eq!((totals.frames, totals.losses), (5000, Losses::default()));
     }
+}
+
+#[test]
+fn audio_that_is_stamped_in_bursts_is_complete() {
+    let mut timeline = new_timeline(None);
+    for start_s in [0.0, 2.0, 4.0] {
+        let mut recording = make_gop(start_s, 2.0);
+        for (index, packet) in (0_u32..).zip(&mut recording.audio) {
+            packet.time_s -= 0.019 * f64::from(index % 5);
+        }
+        timeline.append(recording, arrive_at(start_s + 2.0));
+    }
+    assert_eq!(take_last_chunk(timeline).totals.losses, Losses::default());
 }
 
 #[test]
@@ -217,4 +231,42 @@ fn missing_audio_packets_leave_the_video_alone_but_jitter_leaves_no_gap() {
             "{name}"
         );
     }
+}
+
+#[test]
+fn sparse_frames_keep_their_own_times_with_a_keyframe_each_minute() {
+    let mut timeline = new_timeline(None);
+    let recording = Recording { frames: make_packets(0.0, 20, 60.0), ..Recording::default() };
+    let chunks = timeline.append(recording, arrive_at(60.0)).unwrap().chunks;
+
+    assert_eq!(chunks.last().unwrap().totals.losses, Losses::default());
+    let with_frames = chunks.iter().filter(|chunk| chunk.sent.count > 0);
+    let times_s = with_frames.map(|chunk| CLOCK.seconds(chunk.sent.ticks.start));
+    assert!(times_s.eq((0..20).map(|number| f64::from(3 * number))));
+    assert!(chunks[1..].iter().all(|chunk| !chunk.sent.shown_ticks().is_empty()));
+}
+
+#[test]
+fn an_hour_on_the_thirtieth_day_is_like_one_on_the_second() {
+    const GOP_S: f64 = 2.0;
+    let mut last: Option<LiveChunk> = None;
+    let mut input_bytes = Vec::new();
+    for day in [2, 30] {
+        let mut timeline = new_timeline(last.as_ref());
+        timeline.skip_to(day * 24 * 1800);
+        let start_s = timeline.duration_s();
+
+        let mut largest_bytes = 0;
+        for number in 0..1800 {
+            let time_s = GOP_S * f64::from(number);
+            let gop = make_gop(start_s + time_s, GOP_S);
+            let mut batch = timeline.append(gop, arrive_at(time_s + GOP_S)).unwrap();
+            largest_bytes = largest_bytes.max(batch.input.len());
+            last = batch.chunks.pop();
+        }
+        assert_eq!(timeline.duration_s() - start_s, 3600.0);
+        input_bytes.push(largest_bytes);
+    }
+    assert_eq!(input_bytes[0], input_bytes[1]);
+    assert_eq!(last.unwrap().totals.losses, make_losses(&[(Loss::IngestFailures, 1)]));
 }

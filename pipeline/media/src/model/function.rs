@@ -13,6 +13,8 @@ use crate::model::time::to_f64;
 
 /// No output is higher, so `transform` never needs larger frames.
 const MAX_HEIGHT: u32 = 4320;
+/// A sparse stream widens the reach of a function's neighbours up to this time.
+const MAX_SPARSE_REACH_S: f64 = 60.0;
 /// This describes [`is_function_name`] in error messages.
 pub const FUNCTION_NAME_RULE: &str = "up to 40 lowercase letters, digits and dashes";
 
@@ -87,40 +89,53 @@ impl AppliedFunction {
 
     /// Returns what the function sees of a broadcast in the task of one chunk.
     pub(crate) fn find_live_window(&self, track: &VideoTrack, around: &Surroundings<'_>) -> Window {
-        let ticks = &around.chunk.ticks;
+        let sent = &around.chunk.sent;
         let interval = self.interval_ticks(track);
         let find_interval = |tick: i64| (Rational64::from(tick) / interval).floor();
 
-        // The interval of the previous chunk's last frame has had its call.
-        let first_free_tick = around.previous.as_ref().map_or(0, |previous| {
-            ((find_interval(previous.last_frame_tick()) + 1) * interval).ceil().to_integer()
+        // The interval of the previous frame has had its call.
+        let first_free_tick = sent.previous_tick.map_or(0, |previous_tick| {
+            ((find_interval(previous_tick) + 1) * interval).ceil().to_integer()
         });
-        let called = first_free_tick.max(ticks.start)..ticks.end;
+        let called = match self.entry_point {
+            EntryPoint::Rows => first_free_tick.max(sent.ticks.start)..sent.ticks.end,
+            EntryPoint::Transform => sent.shown_ticks(),
+        };
 
-        let mut decoded = called.start..called.end + self.count_lookahead_ticks(track);
-        let frames_before = i64::from(self.function.interface.frames_before);
+        let Interface { frames_before, frames_after, .. } = self.function.interface;
+        let chunks = around.neighbours.iter().chain([around.chunk]);
+        let longest_ticks = chunks.map(|chunk| chunk.sent.longest_interval).max().unwrap_or(0);
+        let measure_reach = |frames| self.measure_reach(track, frames, longest_ticks);
+
+        let mut decoded = called.start..called.end + measure_reach(frames_after);
         if frames_before > 0 {
-            let earliest = called.start - frames_before * self.count_step_ticks(track);
+            let earliest = called.start - measure_reach(frames_before);
             decoded.start = (find_interval(earliest) * interval).ceil().to_integer();
         }
         Window { called, decoded }
     }
 
-    /// Returns how much of a broadcast must follow a chunk, so that it has all later neighbours.
+    /// Returns how much of a broadcast must follow a chunk, so that it has all later neighbours
+    /// unless its frames are sparse.
     pub(crate) fn count_lookahead_ticks(&self, track: &VideoTrack) -> i64 {
-        match i64::from(self.function.interface.frames_after) {
-            0 => 0,
-            frames => frames * self.count_step_ticks(track) + count_frame_ticks(track),
-        }
+        self.measure_reach(track, self.function.interface.frames_after, 0)
     }
 
-    /// Returns the longest usual distance between two frames that the function gets of a broadcast.
-    fn count_step_ticks(&self, track: &VideoTrack) -> i64 {
-        self.interval_ticks(track).ceil().to_integer().max(count_frame_ticks(track))
+    /// Returns the time within which a frame has so many neighbours on one side, if no two frames
+    /// are further apart than usual or than `longest_ticks`.
+    fn measure_reach(&self, track: &VideoTrack, frames: u32, longest_ticks: i64) -> i64 {
+        let frames = i64::from(frames);
+        if frames == 0 {
+            return 0;
+        }
+        let sparse_ticks = longest_ticks.min(CLOCK.ticks(MAX_SPARSE_REACH_S) / frames);
+        let frame_ticks = count_frame_ticks(track).max(sparse_ticks);
+        let step_ticks = self.interval_ticks(track).ceil().to_integer().max(frame_ticks);
+        frames * step_ticks + frame_ticks
     }
 }
 
-/// No frame of a broadcast lasts longer, even with the rounding at the end of a chunk.
+/// Returns how long a frame of a broadcast usually lasts, rounded up.
 fn count_frame_ticks(track: &VideoTrack) -> i64 {
     CLOCK.ticks(1.0 / to_f64(track.timing.rate)) + 1
 }

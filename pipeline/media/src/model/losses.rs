@@ -111,6 +111,10 @@ impl Losses {
         }
     }
 
+    pub fn contains(&self, loss: Loss) -> bool {
+        self.amounts.contains_key(&loss)
+    }
+
     /// Adds the amounts of `later`, whose reason for a disconnection replaces an earlier one.
     pub fn merge(&mut self, later: &Self) {
         for (loss, amount) in &later.amounts {
@@ -119,6 +123,19 @@ impl Losses {
         if later.disconnection.is_some() {
             self.disconnection.clone_from(&later.disconnection);
         }
+    }
+
+    /// Returns what was lost after the `earlier` state of the same running total.
+    #[must_use]
+    pub fn since(&self, earlier: &Self) -> Self {
+        let mut losses = Self::default();
+        for (loss, amount) in &self.amounts {
+            losses.add(*loss, amount.saturating_sub(*earlier.amounts.get(loss).unwrap_or(&0)));
+        }
+        if self.disconnection != earlier.disconnection {
+            losses.disconnection.clone_from(&self.disconnection);
+        }
+        losses
     }
 
     /// Returns the warnings for the job, or none if nothing was lost.

@@ -95,6 +95,8 @@ pub struct Renditions {
     pub loudness_lufs: Option<f64>,
     /// The recipe asks for captions, but the source has no audio.
     pub lacks_captions: bool,
+    /// The only video rendition of this broadcast has the packets of the source.
+    pub copies_video: bool,
 }
 
 impl Renditions {

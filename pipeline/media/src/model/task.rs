@@ -42,6 +42,8 @@ pub enum Work {
     Live { chunk: LiveChunk, sha256: String },
     /// Calls the `rows` of all functions for the segment of a broadcast with this number.
     LiveRows { number: u64 },
+    /// Moves the next segments of a broadcast into its archive.
+    Pack,
     /// Encodes everything with one ffmpeg, which reads the file from start to end.
     Unchunked,
     /// Writes the small output files, and plans the parts of the large ones.
@@ -206,16 +208,20 @@ pub enum RenditionId {
 
 impl RenditionId {
     /// Returns the short name, such as `v0`, that appears in the names of artifacts and playlists.
-    pub(crate) fn name(self) -> String {
+    pub fn name(self) -> String {
         match self {
             Self::Video(index) => format!("v{index}"),
             Self::Audio(index) => format!("a{index}"),
         }
     }
 
-    /// Returns the name under which the initialization segment is stored.
-    pub(crate) fn initialization_artifact(self) -> String {
-        format!("{}.mp4", self.name())
+    /// Returns the name under which the initialization segment is stored. Only copied video has
+    /// another [format](LiveChunk::format) than 0.
+    pub(crate) fn initialization_artifact(self, format: u64) -> String {
+        match self {
+            Self::Video(_) if format > 0 => format!("{}.{format}.mp4", self.name()),
+            _ => format!("{}.mp4", self.name()),
+        }
     }
 
     /// Returns the name under which `task` stores the media segment with this number.

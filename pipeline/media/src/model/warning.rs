@@ -40,6 +40,8 @@ pub enum WarningCode {
     NoCaptions,
     /// The recording of a broadcast lacks something that the publisher has sent.
     LiveInputLost,
+    /// A broadcast or an export has no single recording of everything that was asked for.
+    NotRecorded,
     /// A function has failed on a broadcast, so rows are missing or frames are black.
     FunctionFailed,
     /// The directory to which a batch has delivered also holds files of an earlier delivery.

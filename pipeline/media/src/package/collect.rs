@@ -2,8 +2,8 @@
 //! the task must store.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::ops::Range;
+use std::{io, mem};
 
 use crate::container::ReadAt;
 use crate::container::mp4::{Movie, Sample, write};
@@ -12,12 +12,12 @@ use crate::encode::filters::audio_clock::choose_input_scale;
 use crate::encode::loudness::{Blocks, Gain, list_trials, parse_peak};
 use crate::error::{BadVideo, MediaError};
 use crate::model::function::EntryPoint;
-use crate::model::live_chunk::{CLOCK, LiveChunk};
+use crate::model::live_chunk::LiveChunk;
 use crate::model::losses::Loss;
 use crate::model::renditions::Renditions;
 use crate::model::source::{Source, Timing, VideoTrack};
 use crate::model::task::{AudioChunk, Extent, RenditionId, UNCHUNKED_TASK, VideoChunk};
-use crate::model::time::{SEGMENT_OFFSET_S, TimeBase, parse_ratio, to_f64};
+use crate::model::time::{SEGMENT_OFFSET_S, TimeBase, parse_ratio};
 use crate::package::report::{
     BoundaryFrames, EncodedRendition, FrameChecksum, Report, Segment, Still,
 };
@@ -62,6 +62,8 @@ pub struct Collector<'a> {
     renditions: &'a Renditions,
     directory: &'a dyn Directory,
     task: String,
+    /// Only the collector of a live chunk has its [`LiveChunk::format`].
+    live_format: Option<u64>,
     report: Report,
     artifacts: Vec<Artifact>,
 }
@@ -87,6 +89,7 @@ impl<'a> Collector<'a> {
             renditions,
             directory,
             task: task.to_owned(),
+            live_format: None,
             report: Report::default(),
             artifacts: Vec::new(),
         }
@@ -150,10 +153,15 @@ impl<'a> Collector<'a> {
         chunk: &LiveChunk,
         dropped_renditions: usize,
     ) -> Collected {
-        let listing = self.read_text(files::DECODED_FRAMES)?;
-        self.report.losses.add(Loss::UndecodedFrames, count_undecoded_frames(chunk, &listing));
+        self.live_format = Some(chunk.format);
+        if self.renditions.copies_video {
+            let mut input = self.read_mp4(RenditionId::Video(0), files::INPUT.to_owned(), 0)?;
+            let segments = segments::cut_copied_video(&mem::take(&mut input.samples), chunk);
+            self.add_segments(input, &segments, chunk.number);
+        } else if !chunk.is_end_marker() {
+            let listing = self.read_text(files::DECODED_FRAMES)?;
+            self.report.losses.add(Loss::UndecodedFrames, count_undecoded_frames(chunk, &listing));
 
-        if !chunk.frames.is_empty() {
             for (index, video) in self.renditions.videos.iter().enumerate().skip(dropped_renditions)
             {
                 let output = self.read_output(RenditionId::Video(index))?;
@@ -337,6 +345,16 @@ impl<'a> Collector<'a> {
             RenditionId::Video(index) => files::video_file(index),
             RenditionId::Audio(index) => files::audio_file(index),
         };
+        self.read_mp4(rendition, file, SEGMENT_OFFSET_S)
+    }
+
+    /// The times in the file are `offset_s` too late.
+    fn read_mp4(
+        &self,
+        rendition: RenditionId,
+        file: String,
+        offset_s: i64,
+    ) -> Result<EncoderOutput, MediaError> {
         let mut output =
             EncoderOutput { rendition, file, description: Vec::new(), samples: Vec::new() };
 
@@ -344,7 +362,7 @@ impl<'a> Collector<'a> {
             && mp4.size() > 0
             && let Some(track) = Movie::read(&mut *mp4)?.tracks.pop()
         {
-            let offset = track.time_base.ticks(SEGMENT_OFFSET_S as f64);
+            let offset = track.time_base.ticks(offset_s as f64);
             output.description = track.description;
             output.samples = track.samples;
             for sample in &mut output.samples {
@@ -366,9 +384,9 @@ impl<'a> Collector<'a> {
         };
 
         // Previews and broadcasts play before assembly, so they need an initialization segment now.
-        if first_number == 0 && self.task != UNCHUNKED_TASK {
+        if self.live_format.is_some() || (first_number == 0 && self.task != UNCHUNKED_TASK) {
             self.artifacts.push(Artifact {
-                name: rendition.initialization_artifact(),
+                name: rendition.initialization_artifact(self.live_format.unwrap_or(0)),
                 header: write::encode_init_segment(&track),
                 file: file.clone(),
                 ranges: Vec::new(),
@@ -473,11 +491,10 @@ fn parse_time_base(framecrc: &str) -> TimeBase {
 
 /// Counts the received frames that `listing`, the content of [`files::DECODED_FRAMES`], lacks.
 fn count_undecoded_frames(chunk: &LiveChunk, listing: &str) -> u64 {
-    let decoded_frames: BTreeSet<u64> = listing
+    let decoded_ticks: BTreeSet<i64> = listing
         .split_whitespace()
         .filter_map(|field| field.strip_prefix("pts:")?.parse().ok())
-        .map(|pts| (CLOCK.seconds(pts) * to_f64(chunk.rate)).round() as u64)
-        .filter(|number| chunk.frames.contains(number))
+        .filter(|pts| chunk.sent.ticks.contains(&(pts - LiveChunk::VIDEO_OFFSET_TICKS)))
         .collect();
-    chunk.received_frames.saturating_sub(decoded_frames.len() as u64)
+    chunk.sent.count.saturating_sub(decoded_ticks.len() as u64)
 }

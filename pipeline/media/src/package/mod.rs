@@ -9,6 +9,7 @@
 //! [`padding`] fills the gaps of HLS renditions. [`stills`] chooses the poster, and [`captions`]
 //! prepares the input and the output of speech-to-text.
 
+pub mod archive;
 pub mod assemble;
 pub mod bitrate;
 pub mod captions;

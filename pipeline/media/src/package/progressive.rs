@@ -27,6 +27,7 @@ impl ProgressiveMp4<'_> {
         let extents = interleave(&mut self.media, text_data.len() as u64);
 
         let mut tracks: Vec<Track> = self.media.into_iter().map(|media| media.track).collect();
+        tracks.iter_mut().for_each(remove_negative_offsets);
         tracks.extend(text_tracks);
         if self.is_excerpt {
             let frames = &mut tracks[0].samples;
@@ -59,6 +60,16 @@ impl ProgressiveMp4<'_> {
             tracks.push(track);
         }
         tracks
+    }
+}
+
+/// Copied video has negative composition offsets, which not all players accept in such a file.
+fn remove_negative_offsets(track: &mut Track) {
+    let offsets = track.samples.iter().map(|sample| sample.composition_offset);
+    let lowest_offset = offsets.fold(0, i32::min);
+    for sample in &mut track.samples {
+        sample.dts += i64::from(lowest_offset);
+        sample.composition_offset -= lowest_offset;
     }
 }
 
@@ -119,7 +130,7 @@ fn split_into_runs(media: &[SegmentedTrack]) -> Vec<Run> {
     for (track_index, SegmentedTrack { track, segments }) in media.iter().enumerate() {
         let to_second = |sample: &Sample| sample.dts / i64::from(track.timescale);
         for segment in segments {
-            let artifact = Extent::from_artifact(&segment.artifact, segment.bytes());
+            let artifact = segment.extent();
             let samples: Vec<Sample> = segment.samples().collect();
 
             for run in samples.chunk_by(|a, b| to_second(a) == to_second(b)) {

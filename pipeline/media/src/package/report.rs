@@ -90,11 +90,24 @@ pub struct Segment {
     pub artifact: String,
     /// The number of bytes before the first sample.
     pub header_bytes: u64,
+    /// Only a live segment has the checksum of its bytes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub crc32: Option<u32>,
+    /// Only an archived segment shares its artifact with others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub place: Option<Place>,
     /// The decoding time of the first sample on the timeline, in ticks of the track.
     pub dts: i64,
     /// The size, duration, composition offset and keyframe flag of each sample. Tuples keep the
     /// JSON small, which matters because a job can have millions of samples.
     samples: Vec<(u32, u32, i32, bool)>,
+}
+
+/// Where a segment is in its artifact.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Place {
+    pub start: u64,
+    pub artifact_bytes: u64,
 }
 
 impl Segment {
@@ -106,6 +119,8 @@ impl Segment {
         Self {
             artifact,
             header_bytes,
+            crc32: None,
+            place: None,
             dts: samples[0].dts,
             samples: samples.iter().map(pack).collect(),
         }
@@ -113,7 +128,7 @@ impl Segment {
 
     /// Returns the samples in decoding order, with their positions in the artifact.
     pub fn samples(&self) -> impl Iterator<Item = Sample> {
-        let mut position = self.header_bytes;
+        let mut position = self.place.map_or(0, |place| place.start) + self.header_bytes;
         let mut dts = self.dts;
         self.samples.iter().map(move |&(size, duration, composition_offset, is_keyframe)| {
             let sample = Sample { position, size, dts, duration, composition_offset, is_keyframe };
@@ -123,7 +138,35 @@ impl Segment {
         })
     }
 
-    /// Returns the size of the artifact.
+    /// Returns the bytes of the segment in its artifact.
+    pub fn extent(&self) -> Extent {
+        let Some(Place { start, artifact_bytes }) = self.place else {
+            return Extent::from_artifact(&self.artifact, self.bytes());
+        };
+        Extent {
+            artifact: self.artifact.clone(),
+            artifact_bytes,
+            bytes: start..start + self.bytes(),
+        }
+    }
+
+    /// Returns a segment for a progressive MP4 with some consecutive samples of this one, whose
+    /// times may have been changed. There must be at least one.
+    pub(super) fn select(&self, samples: &[Sample]) -> Self {
+        let artifact_bytes = self.extent().artifact_bytes;
+        let place = Place { start: samples[0].position, artifact_bytes };
+        Self { place: Some(place), ..Self::new(self.artifact.clone(), 0, samples) }
+    }
+
+    /// Lets the last sample last until `end`, or as briefly as possible if that is too early.
+    pub(super) fn extend_to(&mut self, end: i64) {
+        let missing = end - self.dts - self.duration();
+        if let Some((_, duration, ..)) = self.samples.last_mut() {
+            *duration = (i64::from(*duration) + missing).clamp(1, i32::MAX.into()) as u32;
+        }
+    }
+
+    /// Returns the size of the segment.
     pub fn bytes(&self) -> u64 {
         self.header_bytes + self.samples().map(|sample| u64::from(sample.size)).sum::<u64>()
     }

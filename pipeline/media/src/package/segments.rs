@@ -88,7 +88,7 @@ pub fn cut_live_video(
     samples: &[Sample],
     chunk: &LiveChunk,
 ) -> Result<Vec<Vec<Sample>>, BadVideo> {
-    if samples.len() as u64 != chunk.frame_count() {
+    if samples.len() as u64 != chunk.frame_count {
         return bad(format!("Segment {} lacks frames.", chunk.number));
     }
 
@@ -98,6 +98,37 @@ pub fn cut_live_video(
     }
     let bounds = VideoBounds { start: None, end: Some(chunk.ticks.end), is_chunk: true };
     Ok(cut_video(video, timing, &samples, &bounds))
+}
+
+/// Takes the frames of a live chunk from its input, as a single segment. There is none if the chunk
+/// has no frames.
+///
+/// Decoding times equal the sorted presentation times, which makes some composition offsets
+/// negative. Segments then join although the publisher's reordering is not known in advance.
+pub fn cut_copied_video(input: &[Sample], chunk: &LiveChunk) -> Vec<Vec<Sample>> {
+    let frames = input
+        .iter()
+        .map(|&sample| Frame { pts: sample.pts() - LiveChunk::VIDEO_OFFSET_TICKS, sample });
+    let frames: Vec<_> = frames.filter(|frame| chunk.sent.ticks.contains(&frame.pts)).collect();
+    if frames.is_empty() {
+        return Vec::new();
+    }
+
+    let mut times: Vec<i64> = frames.iter().map(|frame| frame.pts).collect();
+    times.sort_unstable();
+    times[0] = chunk.ticks.start;
+    times.push(chunk.ticks.end);
+    for index in 1..times.len() {
+        times[index] = times[index].max(times[index - 1] + 1);
+    }
+
+    let samples = frames.iter().zip(times.windows(2)).map(|(frame, interval)| Sample {
+        dts: interval[0],
+        duration: (interval[1] - interval[0]) as u32,
+        composition_offset: (frame.pts - interval[0]) as i32,
+        ..frame.sample
+    });
+    vec![samples.collect()]
 }
 
 /// The interval that some encoded video must fill, in ticks of the output.

@@ -2,12 +2,13 @@
 
 use std::ops::Range;
 
+use crate::container::mp4::coded_size;
 use crate::container::mp4::video_configuration;
 use crate::container::mp4::write::{self, Content, Track};
 use crate::error::{BadVideo, bad};
 use crate::model::renditions::Renditions;
 use crate::model::source::{Label, Source};
-use crate::model::task::{Extent, RenditionId};
+use crate::model::task::RenditionId;
 use crate::model::time::TimeBase;
 use crate::package::file::File;
 use crate::package::report::{EncodedRendition, Report, Segment};
@@ -22,8 +23,12 @@ pub(super) fn create_track<'a>(
     match rendition {
         RenditionId::Video(index) => {
             let video_track = source.video_track.as_ref()?;
+            let copied_size = coded_size(description).filter(|_| renditions.copies_video);
             Some(Track {
-                content: Content::Video(video_track, renditions.videos[index].size),
+                content: Content::Video(
+                    video_track,
+                    copied_size.unwrap_or(renditions.videos[index].size),
+                ),
                 label: Label { is_default: true, ..Label::default() },
                 timescale: video_track.timing.timescale(),
                 description: description.to_vec(),
@@ -104,10 +109,7 @@ impl<'a> SegmentedTrack<'a> {
 
     /// Works like [`Self::to_fragmented_mp4`], with only these segments.
     pub fn lay_out(&self, name: &str, segments: &[&Segment]) -> File {
-        let extents = segments
-            .iter()
-            .map(|segment| Extent::from_artifact(&segment.artifact, segment.bytes()))
-            .collect();
+        let extents = segments.iter().map(|segment| segment.extent()).collect();
         File { name: name.to_owned(), header: write::encode_init_segment(&self.track), extents }
     }
 }

@@ -27,11 +27,7 @@ pub fn list_source_warnings(source: &Source, renditions: &Renditions) -> Vec<War
 }
 
 /// Lists all warnings, given the reports of all tasks.
-pub(super) fn list_warnings(
-    source: &Source,
-    renditions: &Renditions,
-    reports: &[Report],
-) -> Vec<Warning> {
+pub fn list_warnings(source: &Source, renditions: &Renditions, reports: &[Report]) -> Vec<Warning> {
     let mut warnings = list_source_warnings(source, renditions);
     if reports.iter().any(|report| report.has_closed_captions) {
         warnings.extend(check_closed_captions(source, renditions));

@@ -309,12 +309,13 @@ fn live_playlist_and_command() {
     let video_track = source.video_track.as_ref().unwrap();
     let recording = live::Recording::parse(include_bytes!("inputs/live.mp4")).unwrap();
     let arrival = live::Arrival { connected_unix_s: 0.0, completed_unix_s: 2.0 };
-    let batch = live::Timeline::new(video_track, None).append(recording, arrival).unwrap();
+    let mut timeline = live::Timeline::new(video_track, live::Cutting::ConstantRate, None);
+    let batch = timeline.append(recording, arrival).unwrap();
 
     let commands =
         Commands { source: &source, renditions: &renditions, limits: &Limits::default() };
     let inputs = LiveInputs { has_video: true, has_audio: true };
-    let around = Surroundings { chunk: &batch.chunks[0], previous: None, neighbours: Vec::new() };
+    let around = Surroundings { chunk: &batch.chunks[0], neighbours: Vec::new() };
     let commands = LiveCommands { job: commands, track: video_track, around: &around };
     let passes = commands.list_passes(0, inputs);
     assert_snapshot!("live-command", render_command("live", &passes[0].ffmpeg));

@@ -7,6 +7,7 @@ const NUMBER: u8 = 0;
 const STRING: u8 = 2;
 const OBJECT: u8 = 3;
 pub const NULL: &[u8] = &[5];
+const UNDEFINED: &[u8] = &[6];
 const OBJECT_END: &[u8] = &[0, 0, 9];
 
 /// Removes a string from the front of `input`.
@@ -20,6 +21,11 @@ pub fn take_string<'a>(input: &mut &'a [u8]) -> Option<&'a str> {
 pub fn take_float(input: &mut &[u8]) -> Option<f64> {
     *input = input.strip_prefix(&[NUMBER])?;
     Some(f64::from_be_bytes(input.split_off(..8)?.try_into().ok()?))
+}
+
+/// Removes the placeholder for a command's object from the front of `input`, if it is there.
+pub fn skip_null(input: &mut &[u8]) {
+    *input = input.strip_prefix(NULL).or(input.strip_prefix(UNDEFINED)).unwrap_or(input);
 }
 
 /// Searches an object for the property with this name, whose value must be a string.

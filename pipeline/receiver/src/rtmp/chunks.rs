@@ -144,8 +144,15 @@ impl Header {
         if format == 0 {
             let _message_stream = take_number(input, 4)?;
         }
-        if self.is_extended {
+        if self.is_extended && (format <= 2 || begins_message) {
             self.delta_ms = take_number(input, 4)?;
+        } else if self.is_extended {
+            // Adobe's encoders and ffmpeg repeat the field in each chunk of a message, whereas
+            // librtmp and many cameras do not. Like SRS, we tell them apart by the next bytes.
+            let mut rest = *input;
+            if [self.delta_ms, self.timestamp_ms].contains(&take_number(&mut rest, 4)?) {
+                *input = rest;
+            }
         }
         if begins_message {
             let base_ms = if format == 0 { 0 } else { self.timestamp_ms };
@@ -158,6 +165,21 @@ impl Header {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn later_chunks_of_a_message_may_repeat_its_extended_timestamp_or_not() {
+        let timestamp = b"\x01\0\0\0";
+        let body = [7; 128 + 5];
+        for repeated in [&timestamp[..], &[]] {
+            let header = b"\x06\xff\xff\xff\0\0\x85\x09\x01\0\0\0";
+            let first = [&header[..], timestamp, &body[..128]].concat();
+            let second = [&[0xc6], repeated, &body[128..]].concat();
+
+            let bytes = [vec![0; HANDSHAKE_BYTES], first, second].concat();
+            let expected = Message { kind: VIDEO, timestamp_ms: 1 << 24, body: body.into() };
+            assert_eq!(Parser::default().push(&bytes).unwrap(), [expected]);
+        }
+    }
 
     #[test]
     fn chunks_become_messages_however_the_bytes_arrive() {

@@ -5,5 +5,8 @@ mod amf;
 mod chunks;
 mod session;
 
+pub(crate) use chunks::take_number;
 pub use chunks::{AUDIO, HANDSHAKE_BYTES, Message, VIDEO};
+#[cfg(test)]
+pub(crate) use session::split_tags;
 pub use session::{Event, Session};

@@ -1,16 +1,16 @@
 //! Cancels, retries and deletes jobs, as `web/service/actions.ts` does for users.
 
-use futures::{StreamExt, TryStreamExt, stream};
 use uuid::Uuid;
 use vp_aws::s3::{ObjectStore, StoreError};
 use vp_common::clock::unix_ms;
-use vp_jobs::input::Upload;
-use vp_jobs::records::{CancelRequest, LAST_UNIX_MS, Submitted};
+use vp_jobs::input::{Broadcast, Upload};
+use vp_jobs::records::{CancelRequest, ReasonCode, Submitted};
 use vp_jobs::{JobId, keys};
 
 use super::job::{Job, JobState};
-use super::reading::{CONCURRENT_REQUESTS, list_outputs, measure_outputs};
+use super::reading::{list_outputs, measure_outputs};
 use super::submission::{describe_upload, identify, register};
+use crate::transcoder::create_transcoder;
 use crate::{Error, Store};
 
 /// Asks the driver to cancel a job.
@@ -19,13 +19,12 @@ pub async fn cancel(objects: &ObjectStore, results: &str, id: &JobId) -> Result<
     Ok(())
 }
 
-/// Submits a copy of a finished job's upload. Returns the new job's id, and the key of the copy.
-pub async fn retry(store: &Store, job: &Job) -> Result<(JobId, String), Error> {
+/// Submits a copy of a finished job's upload, repeats an export, or resumes a broadcast that is
+/// held. Returns the id of the job that then runs, and the key of any copy.
+pub async fn retry(store: &Store, job: &Job) -> Result<(JobId, Option<String>), Error> {
     let id = &job.job;
-    if job.is_broadcast {
-        let problem = format!("job {id} is a broadcast, and vp has no original of it");
-        let advice = format!("`vpctl jobs fetch {id}`, then `vpctl submit`");
-        return Err(Error::refused(problem, advice));
+    if let Some(broadcast) = job.submitted.as_ref().and_then(|record| record.input.broadcast()) {
+        return Ok((retry_broadcast(store, job, broadcast).await?, None));
     }
     if let Some(batch) = &job.batch {
         let advice = "start that batch again, which retries what is not done";
@@ -42,10 +41,37 @@ pub async fn retry(store: &Store, job: &Job) -> Result<(JobId, String), Error> {
     store.objects.copy(&store.uploads, key, &new_key).await?;
     let head = store.objects.head(&store.uploads, &new_key).await?;
     let new_id = register(store, describe_upload(&store.uploads, &new_key, head)).await;
-    Ok((new_id, new_key))
+    Ok((new_id, Some(new_key)))
 }
 
-/// Deletes the upload, the results and the records of a job that is finished or damaged.
+async fn retry_broadcast(store: &Store, job: &Job, broadcast: &Broadcast) -> Result<JobId, Error> {
+    let id = &job.job;
+    if broadcast.export.is_some() {
+        require_finished(job)?;
+        let export = Broadcast { started_unix_ms: unix_ms(), ..broadcast.clone() };
+        return submit_export(store, export).await;
+    }
+    if job.reason_code == Some(ReasonCode::Held) {
+        store
+            .objects
+            .put(&store.results, &keys::retry(id), "{}".into(), "application/json")
+            .await?;
+        return Ok(id.clone());
+    }
+
+    let problem = format!("job {id} is a broadcast, and vp has no original of it");
+    let advice = format!("`vpctl streams export {}` makes a video of it", broadcast.stream);
+    Err(Error::refused(problem, advice))
+}
+
+pub(crate) async fn submit_export(store: &Store, export: Broadcast) -> Result<JobId, Error> {
+    let submitted = Submitted::from_broadcast(export);
+    let job = submitted.job.clone();
+    create_transcoder(store.objects.clone(), store.results.clone()).begin_export(submitted).await?;
+    Ok(job)
+}
+
+/// Deletes the upload or archive, the results and the records of a job that is finished or damaged.
 pub async fn delete(store: &Store, job: &Job) -> Result<(), Error> {
     let Store { objects, uploads, results, .. } = store;
     let id = &job.job;
@@ -57,7 +83,8 @@ pub async fn delete(store: &Store, job: &Job) -> Result<(), Error> {
     if let Some(Upload { key, size, .. }) = find_original(store, job).await? {
         if is_retry(key) {
             let bytes = size + measure_outputs(&list_outputs(objects, results, id).await?);
-            let marker = keys::deleted_retry(keys::owner(key), LAST_UNIX_MS - unix_ms(), id, bytes);
+            let marker =
+                keys::deleted_retry(keys::owner(key), keys::LAST_UNIX_MS - unix_ms(), id, bytes);
             objects.put(results, &marker, Vec::new().into(), "text/plain").await?;
         }
         objects.delete(uploads, key).await?;
@@ -66,14 +93,15 @@ pub async fn delete(store: &Store, job: &Job) -> Result<(), Error> {
     // These two go last, so that the job stays listed and closed and an interrupted deletion can be
     // repeated.
     let last_keys = [keys::submitted(id), keys::closed(id)];
-    let prefixes = [keys::output(id, ""), keys::work(id), keys::records(id), keys::open(id)];
+    let prefixes = [keys::output(id, ""), keys::archive(id), keys::work(id), keys::open(id)];
     let counted = job.submitted.iter().filter(|record| keys::is_owner(record.input.owner()));
     for prefix in prefixes.into_iter().chain(counted.map(Submitted::outputs_prefix)) {
-        let listed = objects.list(results, &prefix).await?;
-        let others = listed.iter().filter(|object| !last_keys.contains(&object.key));
-        let deletions = stream::iter(others).map(|object| objects.delete(results, &object.key));
-        deletions.buffer_unordered(CONCURRENT_REQUESTS).try_collect::<()>().await?;
+        objects.delete_all(results, &prefix).await?;
     }
+    let records = objects.list(results, &keys::records(id)).await?;
+    let others =
+        records.into_iter().map(|record| record.key).filter(|key| !last_keys.contains(key));
+    objects.delete_many(results, &Vec::from_iter(others)).await?;
     for key in job.submitted.iter().flat_map(Submitted::markers).chain(last_keys) {
         objects.delete(results, &key).await?;
     }

@@ -36,7 +36,7 @@ pub async fn refuse(
 }
 
 /// Closes a job if its result is final, and returns whether it is. That includes awaiting
-/// `save_trace` and deleting the intermediate files.
+/// `save_trace`. The caller must then call [`delete_work`].
 ///
 /// # Errors
 /// The result is damaged ([`StoreError::Malformed`]), an output is wrong or missing, or S3 fails.
@@ -82,8 +82,18 @@ pub async fn close_if_final(
     objects.delete(bucket, &keys::open(job)).await?;
     // A missing trace must not keep the job open, but a retry needs its pages in `work/`.
     trace_result?;
-    objects.delete_all(bucket, &keys::work(job)).await?;
     Ok(true)
+}
+
+/// Deletes one page of a closed job's intermediate files, and returns whether that was all. Those
+/// of a failed broadcast stay, because they are the only copy of its last minutes.
+pub async fn delete_work(objects: &ObjectStore, bucket: &str, job: &JobId) -> Result<bool, Error> {
+    let result = objects.read_intact::<JobResult>(bucket, &keys::result(job)).await?;
+    let has_failed = result.is_none_or(|result| result.state == State::Failed);
+    if has_failed && !objects.list_first(bucket, &keys::segment(job, ""), 1).await?.is_empty() {
+        return Ok(true);
+    }
+    Ok(objects.delete_page(bucket, &keys::work(job)).await?)
 }
 
 /// Counts the outputs against the owner's quota, and writes their manifest. Both need the job's

@@ -183,10 +183,10 @@ impl Job {
                 self.batch = Some(item.batch);
                 self.file = Some(item.name);
             }
-            JobInput::Broadcast(Broadcast { owner, stream, title, .. }) => {
+            JobInput::Broadcast(Broadcast { owner, stream, title, export, .. }) => {
                 self.key = Some(format!("{owner}/{stream}/{title}"));
                 self.file = Some(title);
-                self.is_broadcast = true;
+                self.is_broadcast = export.is_none();
             }
         }
     }

@@ -12,8 +12,9 @@ pub mod restart;
 mod rows;
 mod submission;
 
+pub(crate) use self::actions::submit_export;
 pub use self::actions::{cancel, delete, retry};
-pub use self::closing::{close_if_final, refuse};
+pub use self::closing::{close_if_final, delete_work, refuse};
 pub use self::job::{Job, JobState};
 pub use self::reading::{find_by_prefix, list, list_open, read};
 pub use self::rows::{RowsPage, RowsReader};

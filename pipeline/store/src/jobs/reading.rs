@@ -4,7 +4,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use serde::de::DeserializeOwned;
 use vp_aws::s3::{Listed, ObjectStore, StoreError};
 use vp_jobs::input::Upload;
-use vp_jobs::records::{Closed, JobResult, LAST_UNIX_MS, State, Submitted};
+use vp_jobs::records::{Closed, JobResult, State, Submitted};
 use vp_jobs::{JobId, Plan, keys};
 
 use super::job::{Job, JobState, Records};
@@ -127,7 +127,11 @@ async fn reconstruct_submission(
     let marker = markers.iter().find_map(|marker| {
         let (owner, name) = marker.key.strip_prefix(keys::OWNERS)?.split_once('/')?;
         let (rank, size) = name.split_once(&format!("-{id}-"))?;
-        Some((owner, LAST_UNIX_MS.checked_sub(rank.parse().ok()?)?, size.parse::<u64>().ok()?))
+        Some((
+            owner,
+            keys::LAST_UNIX_MS.checked_sub(rank.parse().ok()?)?,
+            size.parse::<u64>().ok()?,
+        ))
     });
     let Some((owner, submitted_unix_ms, size)) = marker else { return Ok(None) };
 

@@ -66,6 +66,16 @@ impl Store for S3Store {
         Ok(objects.into_iter().map(|object| object.key).collect())
     }
 
+    async fn find_first(&self, prefix: &str) -> Result<Option<String>, Failure> {
+        let mut objects =
+            self.client.list_first(&self.bucket, prefix, 1).await.map_err(classify)?;
+        Ok(objects.pop().map(|object| object.key))
+    }
+
+    async fn delete(&self, keys: &[String]) -> Result<(), Failure> {
+        self.client.delete_many(&self.bucket, keys).await.map_err(classify)
+    }
+
     async fn delete_all(&self, prefix: &str) -> Result<(), Failure> {
         self.client.delete_all(&self.bucket, prefix).await.map_err(classify)
     }

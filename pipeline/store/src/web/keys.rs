@@ -19,6 +19,8 @@ vp_jobs::define_keys! {
     notice(owner: &str, stream: &str) = "web/notices/{owner}/{stream}";
     /// Holds an owner's `Reservations`.
     reservations(owner: &str) = "web/reservations/{owner}.json";
+    /// Holds an owner's `ArchiveUsage`.
+    archive_usage(owner: &str) = "web/usage/archives/{owner}.json";
     /// Holds the `CachedSum` of the markers with this prefix.
     cached_sum(prefix: &str) = "web/usage/{prefix}sum.json";
 }

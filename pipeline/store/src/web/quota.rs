@@ -4,17 +4,16 @@
 use std::collections::BTreeSet;
 
 use schemars::JsonSchema;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use vp_aws::s3::StoreError;
 use vp_common::clock::unix_ms;
-use vp_jobs::input::JobInput;
-use vp_jobs::records::Submitted;
 use vp_jobs::{JobId, keys};
 
 use super::settings::{GIGABYTE, UserLimits};
 use super::streams::StreamPath;
 use super::users::User;
 use crate::Store;
+use crate::jobs::list_open;
 use crate::store::ClusterStore;
 
 /// An owner's unfinished uploads.
@@ -46,12 +45,25 @@ pub struct CachedSum {
     pub counted_unix_ms: u64,
 }
 
-/// A limit that an owner has reached.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Limit {
-    Storage,
-    OpenJobs,
+/// The size of all archives of an owner's streams. Live ingest writes it.
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ArchiveUsage {
+    pub bytes: u64,
 }
+
+/// How much of an owner's quota is used.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Level {
+    #[default]
+    Fine,
+    Low,
+    Full,
+}
+
+/// A quota is low from this share on.
+const LOW_SHARE: f64 = 0.8;
+/// A job that is older than so many of its owner's does not count as open.
+const NEWEST_JOBS: usize = 1000;
 
 /// Returns `None` if the user may store any amount.
 fn find_quota_bytes(user: &User, limits: &UserLimits) -> Option<u64> {
@@ -59,56 +71,77 @@ fn find_quota_bytes(user: &User, limits: &UserLimits) -> Option<u64> {
     user.quota_bytes.unwrap_or((default_bytes > 0).then_some(default_bytes))
 }
 
-fn find_reached_limit(user: &User, limits: &UserLimits, bytes: u64, jobs: usize) -> Option<Limit> {
-    if find_quota_bytes(user, limits).is_some_and(|quota_bytes| bytes >= quota_bytes) {
-        return Some(Limit::Storage);
+fn find_level(user: &User, limits: &UserLimits, bytes: u64) -> Level {
+    match find_quota_bytes(user, limits) {
+        Some(quota_bytes) if bytes >= quota_bytes => Level::Full,
+        Some(quota_bytes) if bytes as f64 >= LOW_SHARE * quota_bytes as f64 => Level::Low,
+        _ => Level::Fine,
     }
-    (jobs >= limits.open_jobs as usize).then_some(Limit::OpenJobs)
 }
 
-/// Finds the limit that forbids a broadcast on this stream, if any.
+/// Sums an owner's originals, results and unfinished uploads. That lists all their jobs.
+///
+/// # Errors
+/// S3 is unavailable.
+pub async fn measure_jobs(
+    store: &Store,
+    web: &ClusterStore,
+    owner: &str,
+) -> Result<u64, StoreError> {
+    // Uploads are read before jobs, so that one that becomes a job meanwhile is not missed.
+    let uploads = list_unfinished_uploads(store, web, owner).await?;
+    let mut bytes: u64 = uploads.iter().map(|upload| upload.bytes).sum();
+    for prefix in [keys::owned_by(owner), keys::output_sizes(owner)] {
+        let markers = store.objects.list(&store.results, &prefix).await?;
+        let sizes = markers.iter().filter_map(|marker| keys::parse_sized_marker(&marker.key));
+        bytes += sizes.map(|(_, bytes)| bytes).sum::<u64>();
+    }
+    Ok(bytes)
+}
+
+/// Adds the owner's archives to the result of [`measure_jobs`], and compares that with the quota.
 ///
 /// # Errors
 /// S3 is unavailable, or the owner's own record is damaged.
-pub async fn check_broadcast(
+pub async fn read_level(
+    web: &ClusterStore,
+    owner: &str,
+    limits: &UserLimits,
+    job_bytes: u64,
+) -> Result<Level, StoreError> {
+    let user = web.read_user(owner).await?.unwrap_or_default();
+    let usage = web.objects.read_intact(&web.bucket, &super::keys::archive_usage(owner)).await?;
+    let ArchiveUsage { bytes } = usage.unwrap_or_default();
+    Ok(find_level(&user, limits, job_bytes + bytes))
+}
+
+/// Returns whether the owner has too many open jobs for a broadcast on this stream.
+///
+/// # Errors
+/// S3 is unavailable.
+pub async fn has_too_many_jobs(
     store: &Store,
     web: &ClusterStore,
     stream: &StreamPath,
     limits: &UserLimits,
-) -> Result<Option<Limit>, StoreError> {
-    let user = web.read_user(&stream.owner).await?.unwrap_or_default();
-
-    // Uploads are read before jobs, so that one that becomes a job meanwhile is not missed.
+) -> Result<bool, StoreError> {
+    let Store { objects, results, .. } = store;
     let uploads = list_unfinished_uploads(store, web, &stream.owner).await?;
-    let jobs = list_sizes(store, &keys::owned_by(&stream.owner)).await?;
-    let outputs = list_sizes(store, &keys::output_sizes(&stream.owner)).await?;
-    let open_jobs = select_open(store, &jobs).await?;
-    let broadcasts = find_broadcasts(store, &open_jobs).await?;
+    let open_jobs: BTreeSet<JobId> = list_open(objects, results).await?.into_iter().collect();
 
-    let mut bytes: u64 = uploads.iter().map(|upload| upload.bytes).sum();
-    bytes += jobs.iter().chain(&outputs).map(|size| size.bytes).sum::<u64>();
-    // Listing segments is the expensive part, so it happens only if it decides the matter.
-    if find_quota_bytes(&user, limits).is_some_and(|quota_bytes| bytes < quota_bytes) {
-        bytes += measure_segments(store, &broadcasts).await?;
+    // A publisher may always return to its broadcast.
+    let prefix = keys::broadcasts(&stream.owner, &stream.id);
+    let newest = objects.list_first(results, &prefix, 1).await?;
+    let mut newest_job = newest.iter().filter_map(|marker| keys::parse_marker(&marker.key));
+    if newest_job.any(|job| open_jobs.contains(&job)) {
+        return Ok(false);
     }
 
-    // Unfinished uploads count, because they become jobs without another check. This stream's own
-    // broadcast does not, so that it can continue.
-    let is_on_air = broadcasts.iter().any(|broadcast| broadcast.stream_id == stream.id);
-    let other_jobs = uploads.len() + open_jobs.len() - usize::from(is_on_air);
-
-    Ok(find_reached_limit(&user, limits, bytes, other_jobs))
-}
-
-/// The size of a job's upload or outputs, as the key of a marker gives it.
-struct JobSize {
-    job: JobId,
-    bytes: u64,
-}
-
-struct OpenBroadcast {
-    job: JobId,
-    stream_id: String,
+    // Unfinished uploads count, because they become jobs without another check.
+    let owned = objects.list_first(results, &keys::owned_by(&stream.owner), NEWEST_JOBS).await?;
+    let own_jobs = owned.iter().filter_map(|marker| keys::parse_sized_marker(&marker.key));
+    let open_count = own_jobs.filter(|(job, _)| open_jobs.contains(job)).count();
+    Ok(uploads.len() + open_count >= limits.open_jobs as usize)
 }
 
 async fn list_unfinished_uploads(
@@ -132,50 +165,6 @@ async fn list_unfinished_uploads(
     Ok(unfinished)
 }
 
-async fn select_open<'a>(
-    store: &Store,
-    jobs: &'a [JobSize],
-) -> Result<Vec<&'a JobSize>, StoreError> {
-    let markers = store.objects.list(&store.results, keys::OPEN).await?;
-    let open_keys: BTreeSet<String> = markers.into_iter().map(|marker| marker.key).collect();
-    Ok(jobs.iter().filter(|size| open_keys.contains(&keys::open(&size.job))).collect())
-}
-
-async fn find_broadcasts(
-    store: &Store,
-    open_jobs: &[&JobSize],
-) -> Result<Vec<OpenBroadcast>, StoreError> {
-    let mut broadcasts = Vec::new();
-    for JobSize { job, bytes } in open_jobs {
-        // Only an upload has a size, so most records need not be read.
-        if *bytes > 0 {
-            continue;
-        }
-        let record = store.objects.read_intact(&store.results, &keys::submitted(job)).await?;
-        if let Some(Submitted { input: JobInput::Broadcast(broadcast), .. }) = record {
-            broadcasts.push(OpenBroadcast { job: job.clone(), stream_id: broadcast.stream });
-        }
-    }
-    Ok(broadcasts)
-}
-
-/// Adds up the bytes that these broadcasts have stored, which will become their outputs.
-async fn measure_segments(store: &Store, broadcasts: &[OpenBroadcast]) -> Result<u64, StoreError> {
-    let mut bytes = 0;
-    for broadcast in broadcasts {
-        let segments =
-            store.objects.list(&store.results, &keys::artifact(&broadcast.job, "")).await?;
-        bytes += segments.iter().map(|segment| segment.size).sum::<u64>();
-    }
-    Ok(bytes)
-}
-
-async fn list_sizes(store: &Store, prefix: &str) -> Result<Vec<JobSize>, StoreError> {
-    let markers = store.objects.list(&store.results, prefix).await?;
-    let sizes = markers.iter().filter_map(|marker| keys::parse_sized_marker(&marker.key));
-    Ok(sizes.map(|(job, bytes)| JobSize { job, bytes }).collect())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -185,7 +174,6 @@ mod tests {
         user: User,
         limits: UserLimits,
         bytes: u64,
-        jobs: usize,
         reached: Option<String>,
     }
 
@@ -193,8 +181,8 @@ mod tests {
     fn limits_follow_the_shared_cases() {
         let cases = include_str!("../../../../tests/cases/quota.json");
         for case in serde_json::from_str::<Vec<Case>>(cases).unwrap() {
-            let limit = find_reached_limit(&case.user, &case.limits, case.bytes, case.jobs);
-            assert_eq!(limit.map(|limit| format!("{limit:?}")), case.reached, "{case:?}");
+            let is_full = find_level(&case.user, &case.limits, case.bytes) == Level::Full;
+            assert_eq!(is_full, case.reached.as_deref() == Some("Storage"), "{case:?}");
         }
     }
 }

@@ -110,14 +110,24 @@ pub struct UserLimits {
     #[schemars(range(min = 1))]
     pub open_jobs: u32,
     pub streams: u32,
-    /// A broadcast ends after this time.
+    /// A broadcast of up to this duration becomes one recording, unless its stream has a retention.
     #[schemars(range(max = 48.0), extend("exclusiveMinimum" = 0))]
-    pub broadcast_hours: f64,
+    pub recording_hours: f64,
+    /// The duration of the parts in which a broadcast is archived.
+    #[schemars(range(min = 2, max = 300))]
+    pub part_s: u32,
 }
 
 impl Default for UserLimits {
     fn default() -> Self {
-        Self { quota_gb: 100, open_uploads: 20, open_jobs: 100, streams: 3, broadcast_hours: 8.0 }
+        Self {
+            quota_gb: 100,
+            open_uploads: 20,
+            open_jobs: 100,
+            streams: 3,
+            recording_hours: 8.0,
+            part_s: 60,
+        }
     }
 }
 

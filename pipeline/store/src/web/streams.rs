@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use vp_aws::s3::StoreError;
 use vp_common::clock::unix_ms;
+use vp_jobs::archive::Retention;
 use vp_jobs::keys::is_owner;
 use vp_jobs::{Plan, hash};
 
@@ -31,6 +32,28 @@ pub struct StreamOptions {
     #[arg(short, long, value_name = "NAME")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recipe: Option<String>,
+    /// Delete video after this time, such as 7d; broadcasts then become no recordings
+    #[arg(long = "keep", value_name = "DURATION", value_parser = parse_seconds)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub keep_s: Option<u64>,
+    /// Keep rows for this long, if that is longer than their video
+    #[arg(long = "keep-rows", value_name = "DURATION", value_parser = parse_seconds)]
+    #[arg(requires = "keep_s")]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1))]
+    pub keep_rows_s: Option<u64>,
+}
+
+impl StreamOptions {
+    pub fn retention(&self) -> Retention {
+        Retention { keep_s: self.keep_s, keep_rows_s: self.keep_rows_s }
+    }
+}
+
+fn parse_seconds(text: &str) -> Result<u64, &'static str> {
+    let seconds = humantime::parse_duration(text).map(|duration| duration.as_secs());
+    seconds.ok().filter(|seconds| *seconds > 0).ok_or("give a duration such as 12h or 30d")
 }
 
 /// An address to which a user can publish.
@@ -80,6 +103,8 @@ impl LiveIngest {
 pub struct StreamWithKey {
     pub id: String,
     pub name: String,
+    #[serde(flatten)]
+    pub retention: Retention,
     pub rtmp: String,
     pub srt: String,
 }
@@ -114,7 +139,7 @@ impl StreamPath {
     }
 
     /// Validates both parts, because they come from anybody on the network and go into S3 keys.
-    fn new(owner: &str, id: &str) -> Option<Self> {
+    pub fn new(owner: &str, id: &str) -> Option<Self> {
         let is_valid = is_owner(owner) && hash::is_lower_hex(id, ID_DIGITS);
         is_valid.then(|| Self { owner: owner.to_owned(), id: id.to_owned() })
     }
@@ -204,6 +229,11 @@ impl ClusterStore {
         Ok(StreamPath { owner: owner.to_owned(), id: stream.id })
     }
 
+    /// Returns `None` if the stream is deleted.
+    pub async fn read_stream_name(&self, path: &StreamPath) -> Result<Option<String>, StoreError> {
+        Ok(self.read::<Stream>(&path.record_key()).await?.map(|stream| stream.options.name))
+    }
+
     /// Returns `None` if the stream is deleted, or if its key is revoked.
     pub async fn read_active_stream(
         &self,
@@ -259,7 +289,8 @@ impl ClusterStore {
 
         let rtmp = ingest.format_rtmp_url(path, &key);
         let srt = ingest.format_srt_url(path, &stream.srt_passphrase);
-        Ok(StreamWithKey { id: path.id.clone(), name: stream.options.name, rtmp, srt })
+        let retention = stream.options.retention();
+        Ok(StreamWithKey { id: path.id.clone(), name: stream.options.name, retention, rtmp, srt })
     }
 
     pub async fn delete_stream(&self, path: &StreamPath) -> Result<(), StoreError> {

@@ -134,8 +134,12 @@ impl Store for DirectoryStore {
     }
 
     async fn delete_all(&self, prefix: &str) -> Result<(), Failure> {
-        for key in self.list(prefix).await? {
-            allow_missing(fs::remove_file(self.path(&key)))?;
+        self.delete(&self.list(prefix).await?).await
+    }
+
+    async fn delete(&self, keys: &[String]) -> Result<(), Failure> {
+        for key in keys {
+            allow_missing(fs::remove_file(self.path(key)))?;
         }
         Ok(())
     }

@@ -84,6 +84,7 @@ fn list_ffmpeg_runs(commands: &Commands<'_>, work: &Work, file: &str) -> Vec<Vec
         | Work::Complete
         | Work::Deliver
         | Work::Captions(_)
+        | Work::Pack
         | Work::Live { .. }
         | Work::LiveRows { .. } => {}
     }

@@ -256,14 +256,7 @@ impl Runner {
 /// The request passes through JSON as on its way to a worker, because parsing can change the last
 /// bit of a floating-point number, and the outputs must equal those of a cluster.
 fn build_request(plan: &Plan, task: &Task) -> serde_json::Result<Request> {
-    let request = Request {
-        plan: plan.clone(),
-        task: task.clone(),
-        nice: 0,
-        dropped_renditions: 0,
-        needs_all_tracks: false,
-    };
-    serde_json::from_slice(&serde_json::to_vec(&request)?)
+    serde_json::from_slice(&serde_json::to_vec(&Request::new(plan, task))?)
 }
 
 fn max_attempts(state: TaskState) -> usize {

@@ -11,6 +11,8 @@ use futures::{Stream, StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
+use vp_jobs::plan::PlannedBroadcast;
+use vp_jobs::records::{Closed, State};
 use vp_jobs::tasks::Request;
 use vp_jobs::{JobId, Plan, keys};
 use vp_media::container::Slice;
@@ -50,7 +52,7 @@ pub struct Attempt<'a> {
 
 impl<'a> Attempt<'a> {
     pub fn new(transcoder: &'a Transcoder, request: &'a Request) -> Result<Self, Failure> {
-        let Request { plan, task, nice, dropped_renditions, needs_all_tracks } = request;
+        let Request { plan, task, nice, dropped_renditions, needs_all_tracks, .. } = request;
         let mut tools = Tools::new(plan.spec.limits)?;
         tools.nice = *nice;
         let is_reduced = *dropped_renditions > 0 && matches!(task.work, Work::Live { .. });
@@ -97,6 +99,10 @@ impl<'a> Attempt<'a> {
     /// The source as it was probed for the plan.
     pub fn source(&self) -> Result<&'a Source, Failure> {
         self.plan.spec.source.as_ref().ok_or_else(|| Failure::missing("the plan's source"))
+    }
+
+    pub fn broadcast(&self) -> Result<&'a PlannedBroadcast, Failure> {
+        self.plan.broadcast().ok_or_else(|| Failure::missing("the plan's broadcast"))
     }
 
     /// The renditions that the recipe makes of [`Self::source`].
@@ -185,8 +191,14 @@ impl<'a> Attempt<'a> {
             return Ok(self.tools.scratch.read_artifact(artifact)?.into());
         }
 
-        let bytes = self.store.require(&keys::artifact(self.job, &extent.artifact)).await?;
+        let name = &extent.artifact;
+        let is_archived = name.starts_with(keys::ARCHIVE);
+        let key = if is_archived { name.clone() } else { keys::artifact(self.job, name) };
+        let bytes = self.store.require(&key).await?;
         if bytes.len() as u64 != extent.artifact_bytes {
+            if is_archived {
+                return Err(Failure::Broken(format!("{key} is damaged")));
+            }
             return Err(Failure::bad_video(
                 "Two versions of ffmpeg have transcoded the same part. Try the job again.",
             ));
@@ -269,11 +281,17 @@ impl<'a> Attempt<'a> {
     pub async fn ensure_open(&self) -> Result<(), Failure> {
         // A duplicate of a task can outlive its job. `publish` deletes the job's marker before its
         // intermediate files, so either `publish` or this task deletes what was just written.
-        let is_closed = self.store.list(&keys::open(self.job)).await?.is_empty();
-        if is_closed {
-            self.store.delete_all(&keys::work(self.job)).await?;
-            return Err(Failure::Cancelled);
+        let is_closed = self.store.get(&keys::open(self.job)).await?.is_none();
+        if !is_closed {
+            return Ok(());
         }
-        Ok(())
+
+        // A failed broadcast keeps them, because they are the only copy of its last minutes.
+        let closed = self.store.read_intact::<Closed>(&keys::closed(self.job)).await?;
+        let has_failed = closed.is_some_and(|closed| closed.result.state == State::Failed);
+        if !has_failed || self.plan.broadcast().is_none() {
+            self.store.delete_all(&keys::work(self.job)).await?;
+        }
+        Err(Failure::Cancelled)
     }
 }

@@ -1,19 +1,16 @@
-//! Encodes the segments of a broadcast, and sums them up when it has ended.
+//! Encodes the segments of a broadcast.
 
-use std::collections::BTreeSet;
 use std::fs;
 
-use futures::{StreamExt, TryStreamExt, stream};
 use vp_jobs::keys;
-use vp_jobs::tasks::{Outcome, Request, Task};
+use vp_jobs::tasks::{Outcome, Request};
 use vp_media::encode::files::{AUDIO_INPUT, INPUT};
 use vp_media::encode::live::{LiveCommands, LiveInputs};
 use vp_media::live;
 use vp_media::model::function::EntryPoint;
-use vp_media::model::live_chunk::{LiveChunk, Totals};
+use vp_media::model::live_chunk::LiveChunk;
 use vp_media::model::losses::{Loss, Losses};
 use vp_media::model::renditions::Renditions;
-use vp_media::model::source::Source;
 use vp_media::package::collect::{Artifact, Collector};
 use vp_media::package::hls::{LIVE, LIVE_PREFIX, write_live_master};
 use vp_media::package::report::Report;
@@ -22,8 +19,6 @@ use super::attempt::Attempt;
 use super::function::{self, FunctionFailure};
 use super::live_input::{fetch_surroundings, read_input};
 use crate::failure::Failure;
-use crate::live::is_end_marker;
-use crate::store::CONCURRENT_REQUESTS;
 
 /// What the passes of a chunk have made.
 struct Encoded {
@@ -42,12 +37,13 @@ pub async fn encode_chunk(
     sha256: &str,
 ) -> Result<Outcome, Failure> {
     // The task's blocks can include those of later segments, which its transform waits for.
-    let own_blocks = match attempt.plan.spec.recipe.transform {
-        Some(_) if !request.task.blocks.is_empty() => {
-            attempt.transcoder.read_segment(attempt.job, chunk.number).await?.task.blocks
-        }
-        _ => request.task.blocks.clone(),
-    };
+    let mut own_blocks = request.task.blocks.clone();
+    if attempt.plan.spec.recipe.transform.is_some()
+        && !own_blocks.is_empty()
+        && let Some(segment) = attempt.transcoder.find_segment(attempt.job, chunk.number).await?
+    {
+        own_blocks = segment.task.blocks;
+    }
     let input = read_input(attempt, &own_blocks, sha256).await?;
     let (video, audio) = input
         .as_ref()
@@ -63,7 +59,11 @@ pub async fn encode_chunk(
     let commands = LiveCommands { job, track: live::video_track(source)?, around: &around };
     let encode = |inputs| encode_or_blacken(attempt, &commands, request.dropped_renditions, inputs);
 
-    let available = LiveInputs { has_video: !video.is_empty(), has_audio: !audio.is_empty() };
+    let available = LiveInputs {
+        // Copied video is not decoded, so it cannot be why ffmpeg fails.
+        has_video: !video.is_empty() && !renditions.copies_video,
+        has_audio: !audio.is_empty(),
+    };
     let mut result = Box::pin(encode(available)).await;
     let mut has_lost_input = input.is_none();
     for inputs in list_fallbacks(available) {
@@ -80,17 +80,55 @@ pub async fn encode_chunk(
         report.losses.add(Loss::EmptySegments, 1);
     }
 
-    if renditions.transform().is_some() {
-        attempt.store_video_results(&renditions, report, artifacts).await?;
-    } else {
-        if report.has_closed_captions {
-            // The master playlist was written before any frame was decoded.
-            let master = write_live_master(&renditions, true);
-            attempt.store.write(&keys::artifact(attempt.job, LIVE), master).await?;
-        }
-        attempt.store_results(&report, &artifacts).await?;
-    }
+    let (init_segments, segments) =
+        artifacts.into_iter().partition(|artifact| artifact.ranges.is_empty());
+    store_shared_files(attempt, &renditions, &report, init_segments).await?;
+    store_segments(attempt, &renditions, report, segments).await?;
     Ok(function_failure.map(FunctionFailure::into_outcome).unwrap_or_default())
+}
+
+/// Writes what players need for all segments, unless it exists. A broadcast can outlast these
+/// files, because intermediate files expire.
+async fn store_shared_files(
+    attempt: &Attempt<'_>,
+    renditions: &Renditions,
+    report: &Report,
+    init_segments: Vec<Artifact>,
+) -> Result<(), Failure> {
+    for Artifact { name, header, .. } in init_segments {
+        let key = keys::artifact(attempt.job, &name);
+        if attempt.store.get(&key).await?.is_none() {
+            attempt.store.write(&key, header).await?;
+        }
+    }
+
+    // Only decoding reveals closed captions, and not every segment has some.
+    let has_captions = report.has_closed_captions && renditions.transform().is_none();
+    let master = write_live_master(renditions, has_captions);
+    let key = keys::artifact(attempt.job, LIVE);
+    let stored = attempt.store.get(&key).await?;
+    if stored.is_none_or(|stored| has_captions && stored != master) {
+        attempt.store.write(&key, master).await?;
+    }
+    Ok(())
+}
+
+async fn store_segments(
+    attempt: &Attempt<'_>,
+    renditions: &Renditions,
+    mut report: Report,
+    artifacts: Vec<Artifact>,
+) -> Result<(), Failure> {
+    let segments = report.encoded.iter_mut().flat_map(|encoded| &mut encoded.segments);
+    for (segment, artifact) in segments.zip(&artifacts) {
+        segment.crc32 = Some(crc32fast::hash(&attempt.tools.scratch.read_artifact(artifact)?));
+    }
+
+    if renditions.transform().is_some() {
+        attempt.store_video_results(renditions, report, artifacts).await
+    } else {
+        attempt.store_results(&report, &artifacts).await
+    }
 }
 
 /// Lists the ways to leave out some of the available inputs, the best one first.
@@ -147,56 +185,4 @@ async fn encode_inputs(
     report.losses.add(Loss::DamagedSegments, is_damaged.into());
     report.has_closed_captions = exits.iter().any(|exit| exit.has_closed_captions);
     Ok(Encoded { report, artifacts, function_failure })
-}
-
-pub struct EndedBroadcast {
-    /// The planned source, with its final duration and with warnings about what was lost.
-    pub source: Source,
-    pub renditions: Renditions,
-    /// The number of each segment with the name of its task, and then likewise for their rows.
-    pub tasks: Vec<(u64, String)>,
-}
-
-pub async fn read_ended_broadcast(attempt: &Attempt<'_>) -> Result<EndedBroadcast, Failure> {
-    let planned_source = attempt.source()?;
-    let renditions = live::plan_renditions(&attempt.plan.spec.recipe, planned_source)?;
-    let Some(last_chunk) = attempt.transcoder.read_last_chunk(attempt.job).await? else {
-        return Err(Failure::Broken("the broadcast has no segment".to_owned()));
-    };
-    let numbers = 0..=last_chunk.number;
-    let mut tasks: Vec<_> =
-        numbers.clone().map(|number| (number, LiveChunk::task_name(number))).collect();
-    if renditions.find_functions(EntryPoint::Rows).next().is_some() {
-        let with_video =
-            numbers.filter(|number| *number < last_chunk.number || !is_end_marker(&last_chunk));
-        tasks.extend(with_video.map(|number| (number, LiveChunk::rows_task_name(number))));
-    }
-    let duration_s = last_chunk.start_s() + last_chunk.video_s();
-
-    // If live ingest never returns, the driver ends the broadcast without the marker.
-    let has_ingest_failed = !is_end_marker(&last_chunk);
-    let Totals { frames, highest_rate, mut losses } = last_chunk.totals;
-    losses.add(Loss::IngestFailures, has_ingest_failed.into());
-
-    let mut source = live::with_duration(planned_source, duration_s, frames, highest_rate);
-    source.warnings = losses.explain();
-    Ok(EndedBroadcast { source, renditions, tasks })
-}
-
-/// Finds the tasks of the segments that were skipped, or lack some renditions or their rows.
-pub async fn find_unfinished_tasks(
-    attempt: &Attempt<'_>,
-    broadcast: &EndedBroadcast,
-) -> Result<Vec<Task>, Failure> {
-    let job = attempt.job;
-    let reports: BTreeSet<_> =
-        attempt.store.list(&keys::report(job, "")).await?.into_iter().collect();
-    let unfinished =
-        broadcast.tasks.iter().filter(|(_, name)| !reports.contains(&keys::report(job, name)));
-
-    let read_task = async |(number, name): &(u64, String)| {
-        let segment = attempt.transcoder.read_segment(job, *number).await?;
-        Ok(segment.rows.filter(|rows| rows.name == *name).unwrap_or(segment.task))
-    };
-    stream::iter(unfinished).map(read_task).buffered(CONCURRENT_REQUESTS).try_collect().await
 }

@@ -15,7 +15,10 @@ use vp_media::model::task::Work;
 
 use super::attempt::Attempt;
 use crate::failure::Failure;
-use crate::live::{is_end_marker, require_chunk};
+use crate::live::require_chunk;
+
+/// No function reaches nearly so many segments.
+const MAX_NEIGHBOURS: u64 = 90;
 
 /// Joins the blocks with a chunk's input. Returns `None` if one is missing or has wrong content.
 pub async fn read_input(
@@ -51,34 +54,33 @@ pub async fn fetch_surroundings<'a>(
     chunk: &'a LiveChunk,
     entry_point: EntryPoint,
 ) -> Result<Surroundings<'a>, Failure> {
-    let mut around = Surroundings { chunk, previous: None, neighbours: Vec::new() };
-    if is_end_marker(chunk) || renditions.find_functions(entry_point).next().is_none() {
+    let mut around = Surroundings { chunk, neighbours: Vec::new() };
+    if chunk.is_end_marker() || renditions.find_functions(entry_point).next().is_none() {
         return Ok(around);
     }
-    if let Some(number) = chunk.number.checked_sub(1) {
-        let previous = attempt.transcoder.read_segment(attempt.job, number).await?;
-        around.previous = Some(require_chunk(&previous)?.clone());
-    }
 
+    // A neighbour with sparse frames widens the interval.
     let source = attempt.source()?;
-    let job = attempt.commands(source, renditions);
-    let commands = LiveCommands { job, track: live::video_track(source)?, around: &around };
-    let wanted = commands.find_decoded_ticks(entry_point);
+    let track = live::video_track(source)?;
+    let find_wanted = |around: &Surroundings<'_>| {
+        let job = attempt.commands(source, renditions);
+        LiveCommands { job, track, around }.find_decoded_ticks(entry_point)
+    };
 
     let mut first = chunk.clone();
-    while first.number > 0 && wanted.start < first.ticks.start {
-        let Some(earlier) = fetch_neighbour(attempt, first.number - 1, &mut around).await? else {
-            break;
-        };
+    while first.sent.previous_tick >= Some(find_wanted(&around).start)
+        && chunk.number - first.number < MAX_NEIGHBOURS.min(chunk.number)
+        && let Some(earlier) = fetch_neighbour(attempt, first.number - 1, &mut around).await?
+    {
         first = earlier;
     }
     around.neighbours.reverse();
 
     let mut last = chunk.clone();
-    while last.ticks.end < wanted.end {
-        let Some(later) = fetch_neighbour(attempt, last.number + 1, &mut around).await? else {
-            break;
-        };
+    while last.sent.ticks.end < find_wanted(&around).end
+        && last.number - chunk.number < MAX_NEIGHBOURS
+        && let Some(later) = fetch_neighbour(attempt, last.number + 1, &mut around).await?
+    {
         last = later;
     }
     Ok(around)
@@ -90,8 +92,9 @@ async fn fetch_neighbour(
     number: u64,
     around: &mut Surroundings<'_>,
 ) -> Result<Option<LiveChunk>, Failure> {
-    let key = keys::segment(attempt.job, &number.to_string());
-    let Some(segment) = attempt.store.read_json::<Segment>(&key).await? else { return Ok(None) };
+    let Some(segment) = attempt.transcoder.find_segment(attempt.job, number).await? else {
+        return Ok(None);
+    };
 
     let chunk = require_chunk(&segment)?;
     if fetch_video(attempt, &segment, &neighbour_file(number)).await? {

@@ -1,7 +1,7 @@
 //! Makes the rows of one segment of a broadcast.
 //!
 //! Followers read these rows at once, and a function need not be deterministic. So each output's
-//! part is written only if it does not exist, and the final file is joined from the same objects.
+//! part is written only if it does not exist, and the archive is joined from the same objects.
 
 use std::io::Read;
 
@@ -12,8 +12,7 @@ use vp_media::encode::files::{INPUT, rows_file};
 use vp_media::encode::live::LiveCommands;
 use vp_media::live;
 use vp_media::model::function::EntryPoint;
-use vp_media::model::renditions::Package;
-use vp_media::model::task::Extent;
+use vp_media::model::renditions::{Package, Renditions};
 use vp_media::package::collect::MAX_ROWS_BYTES;
 use vp_media::package::report::Report;
 
@@ -34,18 +33,22 @@ pub async fn write_rows(
     task: &Task,
     number: u64,
 ) -> Result<Outcome, Failure> {
-    // A new driver repeats the tasks that were done out of order.
-    if attempt.find_report::<Report>(attempt.name).await?.is_some() {
-        return Ok(Outcome::default());
-    }
-
     let source = attempt.source()?;
     let renditions = live::plan_renditions(&attempt.plan.spec.recipe, source)?;
-    let segment = attempt.transcoder.read_segment(attempt.job, number).await?;
+    let to_key = |name| keys::live_rows(attempt.job, name, &number.to_string());
+
+    // A new driver repeats the tasks that were done out of order.
+    let mut is_done = true;
+    for (name, _) in list_rows_outputs(&renditions) {
+        is_done = is_done && attempt.store.get(&to_key(name)).await?.is_some();
+    }
+    // If the record is lost, `pack` replaces it and asks for this task again.
+    let segment = attempt.transcoder.find_segment(attempt.job, number).await?;
+    let Some(segment) = segment.filter(|_| !is_done) else { return Ok(Outcome::default()) };
     let chunk = require_chunk(&segment)?;
 
     // The driver takes the blocks from a task that it has given up.
-    let gap_reason = if task.blocks.is_empty() {
+    let gap_reason = if task.blocks.is_empty() && !segment.task.blocks.is_empty() {
         Some(GIVEN_UP)
     } else {
         let has_video = fetch_video(attempt, &segment, INPUT).await?;
@@ -55,33 +58,39 @@ pub async fn write_rows(
     let job = attempt.commands(source, &renditions);
     let commands = LiveCommands { job, track: live::video_track(source)?, around: &around };
 
-    let mut report = Report::default();
     let mut first_failure = None;
     for index in renditions.find_functions(EntryPoint::Rows) {
         let (mut rows, mut failure) = call_function(attempt, &commands, index, gap_reason).await?;
 
-        let package = Package::Rows { function: index };
-        for (name, _) in renditions.packages.iter().filter(|(_, other)| *other == package) {
-            let key = keys::live_rows(attempt.job, name, &number.to_string());
+        for (name, _) in list_rows_outputs(&renditions).filter(|(_, function)| *function == index) {
+            let key = to_key(name);
             if !attempt.store.put_if_absent(&key, rows.clone().into()).await? {
                 rows = attempt.store.require(&key).await?.into();
                 failure = find_gap(&rows);
-            }
-            if !rows.is_empty() {
-                let artifact = key.trim_start_matches(&keys::artifact(attempt.job, ""));
-                report.rows.insert(index, Extent::from_artifact(artifact, rows.len() as u64));
             }
         }
         first_failure = first_failure.or(failure);
     }
 
-    report.function_failure = first_failure.as_ref().map(|failure| failure.reason.clone());
-    attempt.store_report(&report).await?;
-    Ok(first_failure.map(FunctionFailure::into_outcome).unwrap_or_default())
+    let Some(failure) = first_failure else {
+        attempt.ensure_open().await?;
+        return Ok(Outcome::default());
+    };
+    let function_failure = Some(failure.reason.clone());
+    attempt.store_report(&Report { function_failure, ..Report::default() }).await?;
+    Ok(failure.into_outcome())
 }
 
-/// Finds the first failure in the rows of another attempt, which may have died before its report.
-fn find_gap(rows: &[u8]) -> Option<FunctionFailure> {
+/// Lists the name of each `rows` output with the index of its function, in the order of the plan.
+pub fn list_rows_outputs(renditions: &Renditions) -> impl Iterator<Item = (&str, usize)> {
+    renditions.packages.iter().filter_map(|(name, package)| match package {
+        Package::Rows { function } => Some((name.as_str(), *function)),
+        _ => None,
+    })
+}
+
+/// Finds the first failure in the rows of an attempt, which may have died before its report.
+pub fn find_gap(rows: &[u8]) -> Option<FunctionFailure> {
     #[derive(Deserialize)]
     struct GapRow {
         vp_gap: Gap,

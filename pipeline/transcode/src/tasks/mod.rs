@@ -10,7 +10,9 @@ mod live_input;
 mod live_rows;
 mod loudness;
 mod outputs;
+mod pack;
 mod padding;
+mod recording;
 mod speech_to_text;
 
 use std::time::{Duration, Instant};
@@ -79,6 +81,11 @@ impl Transcoder {
             }
             Work::LiveRows { number } => {
                 return live_rows::write_rows(attempt, &request.task, *number).await;
+            }
+
+            Work::Pack => {
+                let range = request.pack.as_ref().ok_or_else(|| Failure::missing("the range"))?;
+                return pack::pack(attempt, range).await;
             }
 
             // These tasks can finish the job or add stages to it, so they have their own outcomes.

@@ -13,6 +13,7 @@ use std::slice;
 
 use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
+use vp_jobs::plan::PlannedInput;
 use vp_jobs::records::{AudioSummary, Output, VideoSummary};
 use vp_jobs::tasks::{ASSEMBLE_TASK, Finished, Outcome, Task, Tasks};
 use vp_jobs::{hash, keys};
@@ -22,17 +23,18 @@ use vp_media::model::renditions::Renditions;
 use vp_media::model::source::Source;
 use vp_media::model::stills::Purpose;
 use vp_media::model::task::{CaptionStep, Extent, Part, UNCHUNKED_TASK, Work};
-use vp_media::package::assemble::{self, Sheets, Speech};
+use vp_media::package::assemble::{self, Assembly, Sheets, Speech};
 use vp_media::package::collect::Artifact;
 use vp_media::package::file::File;
-use vp_media::package::padding::{Padding, find_gaps};
+use vp_media::package::padding::find_gaps;
 use vp_media::package::presentation::Presentation;
 use vp_media::package::report::Report;
 use vp_media::package::stills::choose_poster;
 use vp_media::package::warnings::list_tracks;
 
 use super::attempt::Attempt;
-use super::{live, padding};
+use super::padding;
+use super::recording::{self, Layout};
 use crate::failure::Failure;
 use crate::task_list::create_caption_task;
 
@@ -106,7 +108,7 @@ pub async fn finish_unchunked(
         Some(assembled) => assembled,
         None => {
             attempt.keep_artifacts(artifacts);
-            let assembled = write_outputs(attempt, source, &renditions, reports, &[]).await?;
+            let assembled = write_outputs(attempt, source, &renditions, assembly).await?;
             let key = keys::report(attempt.job, ASSEMBLE_TASK);
             attempt.store.get_or_insert(&key, assembled).await?
         }
@@ -126,28 +128,19 @@ pub async fn assemble(attempt: &Attempt<'_>) -> Result<Outcome, Failure> {
         return Ok(report.into_outcome());
     }
 
-    let report = if attempt.plan.broadcast().is_some() {
-        let broadcast = live::read_ended_broadcast(attempt).await?;
-        let unfinished = live::find_unfinished_tasks(attempt, &broadcast).await?;
-        if !unfinished.is_empty() {
-            let stages = vec![unfinished, vec![Task::assemble()]];
-            return Ok(Outcome { stages, ..Outcome::default() });
-        }
-
-        let task_names = broadcast.tasks.into_iter().map(|(_, name)| name);
-        let reports = attempt.read_reports(task_names).await?;
-        // A broadcast needs no padding, because each of its chunks has filled its own gaps.
-        write_outputs(attempt, &broadcast.source, &broadcast.renditions, &reports, &[]).await?
-    } else {
-        assemble_upload(attempt).await?
+    let Layout { source, renditions, assembly } = match &attempt.plan.input {
+        PlannedInput::Upload(_) => lay_out_upload(attempt).await?,
+        PlannedInput::Broadcast(_) => recording::lay_out_recording(attempt).await?,
+        PlannedInput::Export(export) => recording::lay_out_export(attempt, export).await?,
     };
+    let report = write_outputs(attempt, &source, &renditions, assembly).await?;
 
     // All parts must go to the same multipart uploads, so the first attempt's report counts.
     let key = keys::report(attempt.job, ASSEMBLE_TASK);
     Ok(attempt.store.get_or_insert(&key, report).await?.into_outcome())
 }
 
-async fn assemble_upload(attempt: &Attempt<'_>) -> Result<AssembleReport, Failure> {
+async fn lay_out_upload(attempt: &Attempt<'_>) -> Result<Layout, Failure> {
     let reports = match attempt.find_report::<Report>(UNCHUNKED_TASK).await? {
         Some(report) => vec![report],
         None => {
@@ -164,17 +157,16 @@ async fn assemble_upload(attempt: &Attempt<'_>) -> Result<AssembleReport, Failur
     let renditions = Renditions::new(&attempt.plan.spec.recipe, source)?;
     let commands = attempt.commands(source, &renditions);
     let paddings = padding::fill_gaps(attempt, &commands, &reports).await?;
-    write_outputs(attempt, source, &renditions, &reports, &paddings).await
+    let assembly = assemble::assemble(source, &renditions, &reports, &paddings)?;
+    Ok(Layout { source: source.clone(), renditions, assembly })
 }
 
 async fn write_outputs(
     attempt: &Attempt<'_>,
     source: &Source,
     renditions: &Renditions,
-    reports: &[Report],
-    paddings: &[Padding],
+    assembly: Assembly,
 ) -> Result<AssembleReport, Failure> {
-    let assembly = assemble::assemble(source, renditions, reports, paddings)?;
     attempt.tools.limits.check_output(assembly.files.iter().map(File::bytes).sum())?;
 
     let mut outputs = Vec::new();

@@ -184,9 +184,7 @@ async fn bench_ffmpeg_ends_within_seconds_when_its_job_is_cancelled() {
 async fn slow_a_hung_ffmpeg_is_killed_and_the_video_is_not_blamed() {
     let fixture = Fixture::new();
     let job = plan_long_job(&fixture, "hung").await;
-    let task = job.tasks.unchunked.clone();
-    let request =
-        Request { plan: job.plan, task, nice: 0, dropped_renditions: 0, needs_all_tracks: false };
+    let request = Request::new(&job.plan, &job.tasks.unchunked);
 
     let attempt = Box::pin(fixture.runner.transcoder.run(&request));
     let (outcome, ffmpeg) = tokio::join!(attempt, catch_ffmpeg("hung"));

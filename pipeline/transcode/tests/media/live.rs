@@ -3,13 +3,16 @@
 use std::fs;
 use std::process::Command;
 
+use vp_jobs::archive::{ArchivePosition, PackRange, Retention, Series};
 use vp_jobs::input::Broadcast;
 use vp_jobs::records::Submitted;
-use vp_jobs::tasks::{Request, Segment, TaskState};
+use vp_jobs::tasks::{Request, Segment, Task, TaskState};
 use vp_jobs::{Plan, Recipe, hash, keys};
-use vp_media::live::{self, Arrival, ChunkBatch, Protocol, Recording, Timeline};
+use vp_media::live::{
+    self, Arrival, AudioMode, ChunkBatch, Cutting, Protocol, Recording, Timeline,
+};
 use vp_media::model::task::Work;
-use vp_transcode::live::build_segments;
+use vp_transcode::live::{Archiving, build_segments};
 
 use crate::fixture::{Fixture, Outputs};
 use crate::player::{
@@ -20,6 +23,12 @@ use crate::visible::{CAPTION_WORDS, make_captioned_clip, read_caption_words};
 
 /// All recordings arrive a minute after the publisher has connected.
 const ARRIVAL: Arrival = Arrival { connected_unix_s: 1000.0, completed_unix_s: 1060.0 };
+/// Parts have two segments, so that most tests cross a boundary.
+pub const ARCHIVING: Archiving = Archiving {
+    part_s: 3.5,
+    max_recording_s: 3600.0,
+    retention: Retention { keep_s: None, keep_rows_s: None },
+};
 const SAMPLE_RATE: u32 = 48_000;
 const LEFT_EDGE_PIXEL: usize = FRAME_HEIGHT / 2 * FRAME_WIDTH;
 const CENTRE_PIXEL: usize = LEFT_EDGE_PIXEL + FRAME_WIDTH / 2;
@@ -33,7 +42,10 @@ pub fn record(fixture: &Fixture, protocol: Protocol, arguments: &str) -> Vec<Vec
 
     let directory = tempfile::tempdir().unwrap();
     let mut ffmpeg = Command::new("ffmpeg");
-    ffmpeg.args(live::build_recorder_arguments(protocol, 0)).current_dir(&directory).stdin(sent);
+    ffmpeg
+        .args(live::build_recorder_arguments(protocol, AudioMode::Copy, 0))
+        .current_dir(&directory)
+        .stdin(sent);
     let output = ffmpeg.output().unwrap();
     assert!(output.status.success(), "{output:?}");
 
@@ -53,22 +65,36 @@ pub async fn ingest_with(
     recipe: Recipe,
     connections: &[Vec<Vec<u8>>],
 ) -> (Plan, Vec<Segment>) {
+    ingest_at(fixture, recipe, ARCHIVING, connections, |_| ARRIVAL).await
+}
+
+/// `arrival` gets the index of a recording in its connection.
+pub async fn ingest_at(
+    fixture: &Fixture,
+    recipe: Recipe,
+    archiving: Archiving,
+    connections: &[Vec<Vec<u8>>],
+    arrival: impl Fn(usize) -> Arrival,
+) -> (Plan, Vec<Segment>) {
     let transcoder = &fixture.runner.transcoder;
     let store = fixture.store();
-    let submitted = Submitted::from_broadcast(Broadcast {
+    let started_unix_ms = (1000.0 * arrival(0).connected_unix_s) as u64;
+    let mut submitted = Submitted::from_broadcast(Broadcast {
         owner: "ada".into(),
         stream: "0".into(),
         title: "talk".into(),
-        started_unix_ms: 0,
+        started_unix_ms,
+        export: None,
     });
-    let plan =
-        Box::pin(transcoder.begin_broadcast(submitted, recipe, &connections[0][0])).await.unwrap();
+    submitted.submitted_unix_ms = started_unix_ms;
+    let beginning = transcoder.begin_broadcast(submitted, recipe, archiving, &connections[0][0]);
+    let plan = Box::pin(beginning).await.unwrap();
 
     let mut timeline = transcoder.read_timeline(&plan).await.unwrap().unwrap();
     let mut batches = Vec::new();
     for recordings in connections {
-        for recording in recordings {
-            batches.extend(timeline.append(Recording::parse(recording).unwrap(), ARRIVAL));
+        for (index, recording) in recordings.iter().enumerate() {
+            batches.extend(timeline.append(Recording::parse(recording).unwrap(), arrival(index)));
         }
         batches.extend(timeline.disconnect());
     }
@@ -90,7 +116,46 @@ pub async fn ingest_with(
 
 pub async fn transcode(fixture: &Fixture, plan: &Plan, segments: &[Segment]) -> Outputs {
     let tasks: Vec<_> = segments.iter().map(|segment| segment.task.clone()).collect();
-    fixture.finish(plan, &tasks).await.unwrap()
+    if plan.broadcast().unwrap().renditions > 0 {
+        fixture.runner.run_stage(plan, &tasks).await.unwrap();
+    }
+    finish(fixture, plan, segments.len()).await
+}
+
+/// Archives all segments, with the repairs that `pack` asks for, and assembles the recording.
+pub async fn finish(fixture: &Fixture, plan: &Plan, segment_count: usize) -> Outputs {
+    pack(fixture, plan, Series::Video, segment_count).await;
+    if plan.broadcast().unwrap().rows_lookahead_s.is_some() {
+        pack(fixture, plan, Series::Rows, segment_count).await;
+    }
+    fixture.finish(plan, &[]).await.unwrap()
+}
+
+async fn pack(fixture: &Fixture, plan: &Plan, series: Series, segment_count: usize) {
+    let end_segment = segment_count as u64;
+    let mut start = ArchivePosition::default();
+    let mut repairs = 0;
+    let mut repairs_empty = true;
+    while start.segment < end_segment {
+        let pack = Some(PackRange {
+            series,
+            start: start.clone(),
+            end_segment,
+            is_last: true,
+            repairs_empty,
+        });
+        let request = Request { pack, ..Request::new(plan, &Task::pack()) };
+        let outcome = Box::pin(fixture.runner.transcoder.run(&request)).await;
+        assert_eq!(outcome.state, TaskState::Done, "{outcome:?}");
+
+        for tasks in &outcome.stages {
+            repairs += tasks.len();
+            assert!(repairs <= 2 * segment_count, "{tasks:?} repair nothing");
+            fixture.runner.run_stage(plan, tasks).await.unwrap();
+        }
+        repairs_empty = outcome.archive.is_some();
+        start = outcome.archive.unwrap_or(start);
+    }
 }
 
 /// Returns the number of each frame of a [`COUNTER`] video, modulo 101.
@@ -225,7 +290,7 @@ async fn slow_a_publisher_returns_with_another_resolution_rare_keyframes_and_no_
 
 #[tokio::test]
 #[ignore = "needs ffmpeg: run make e2e"]
-async fn slow_dropped_renditions_are_encoded_at_the_end_and_a_lost_segment_is_black() {
+async fn slow_dropped_renditions_are_encoded_later_and_a_lost_segment_is_black() {
     let fixture = Fixture::new();
     let arguments = format!("-f lavfi -i {COUNTER},scale=854:480 -t 5 X264 -g 50 -sc_threshold 0");
     let (plan, segments) = ingest(&fixture, &[record(&fixture, Protocol::Rtmp, &arguments)]).await;
@@ -238,21 +303,14 @@ async fn slow_dropped_renditions_are_encoded_at_the_end_and_a_lost_segment_is_bl
     assert!(!fixture.runner.transcoder.add_segment(id, &rival).await.unwrap());
 
     store.put(&keys::block(id, "1"), "wrong".into(), "video/mp4").await.unwrap();
-    let task = segments[0].task.clone();
-    let request = Request {
-        plan: plan.clone(),
-        task,
-        nice: 0,
-        dropped_renditions: 1,
-        needs_all_tracks: false,
-    };
+    let request = Request { dropped_renditions: 1, ..Request::new(&plan, &segments[0].task) };
     assert_eq!(fixture.runner.transcoder.run(&request).await.state, TaskState::Done);
     let artifacts = store.list(&keys::artifact(id, "")).await.unwrap();
     let names: Vec<_> = artifacts.iter().filter_map(|key| key.rsplit('/').next()).collect();
     assert_eq!(names, ["a0.mp4", "live-a0-0.m4s", "live-v1-0.m4s", "live.m3u8", "v1.mp4"]);
 
-    // No task needs to be listed, because `assemble` asks for the segments that are missing.
-    let result = fixture.finish(&plan, &[]).await.unwrap();
+    // No other task needs to run first, because `pack` asks for the segments that are missing.
+    let result = finish(&fixture, &plan, segments.len()).await;
     assert!(result.finished.reason().unwrap().contains("left empty"));
     assert_eq!(result.text("hls.m3u8").matches("RESOLUTION").count(), 2);
 
@@ -278,7 +336,7 @@ async fn slow_unreadable_audio_is_left_out_only_if_the_driver_allows_it() {
     *sha256 = hash::digest(&block);
     fixture.store().put(&key, block.into(), "video/mp4").await.unwrap();
 
-    let first = Request { plan, task, nice: 0, dropped_renditions: 0, needs_all_tracks: true };
+    let first = Request { needs_all_tracks: true, ..Request::new(&plan, &task) };
     assert_eq!(fixture.runner.transcoder.run(&first).await.state, TaskState::Failed);
 
     let retry = Request { needs_all_tracks: false, ..first };
@@ -289,7 +347,7 @@ async fn slow_unreadable_audio_is_left_out_only_if_the_driver_allows_it() {
 /// Returns a batch whose segment 0 has no frames, and so differs from the real one.
 fn build_empty_batch(plan: &Plan) -> ChunkBatch {
     let source = plan.spec.source.as_ref().unwrap();
-    Timeline::new(source.video_track.as_ref().unwrap(), None).end().remove(0)
+    Timeline::new(source.video_track.as_ref().unwrap(), Cutting::ConstantRate, None).end().remove(0)
 }
 
 #[tokio::test]

@@ -49,6 +49,37 @@ async fn live_rows_are_those_of_the_same_file_with_neighbours_across_segments() 
 
 #[tokio::test]
 #[ignore = "needs ffmpeg: run make test"]
+async fn a_function_sees_exactly_the_frames_that_were_sent_with_their_own_times() {
+    let sparse = "select='not(mod(n,25))'";
+    let jittered = "settb=1/1000,setpts='PTS+30*mod(N*7,4)/3'";
+    for (filter, mode) in [(sparse, "ladder"), (jittered, "ladder"), (sparse, "none")] {
+        let harness =
+            Harness::new(&format!("FRAMES_BEFORE = 1\nFRAMES_AFTER = 1{CHECKSUMS}")).await;
+        let fixture = &harness.fixture;
+        let video = format!("-f lavfi -i {COUNTER},{filter},scale=64:36");
+        let timing = "-fps_mode passthrough -enc_time_base 1/1000";
+        let keyframes = "-force_key_frames expr:gte(t,n_forced*2)";
+        let arguments = format!("{video} -t 6 {timing} X264 {keyframes}");
+        let recordings = record(fixture, Protocol::Rtmp, &arguments);
+
+        let mut recipe = harness.build_recipe(ROWS);
+        recipe.live_video = serde_json::from_value(mode.into()).unwrap();
+        let (plan, segments) = ingest_with(fixture, recipe, &[recordings]).await;
+        let result = transcode(fixture, &plan, &segments).await;
+        assert_eq!(result.names().contains(&"recording.mp4"), mode != "none");
+
+        let mut rows = read_rows(&result);
+        for row in &mut rows {
+            row.as_object_mut().unwrap().remove("unix_ms");
+        }
+        let file = fixture.make("video.mp4", "-i sent.flv -an -c copy");
+        let expected = read_rows(&harness.run_unchunked(&file, ROWS).await);
+        assert_eq!(rows, expected, "{filter}, {mode}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg: run make test"]
 async fn the_rows_that_a_follower_may_have_read_stay_and_failures_become_gaps() {
     let code = "
 import os, random

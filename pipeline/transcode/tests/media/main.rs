@@ -13,6 +13,7 @@ mod fixture;
 mod functions;
 mod limits;
 mod live;
+mod live_archive;
 mod live_functions;
 mod outputs;
 mod player;

@@ -66,18 +66,14 @@ pub fn wait_for_busy_worker(region: &Region) -> anyhow::Result<String> {
     })
 }
 
-/// Overwrites the offsets of the newest batch that the driver of `generation` has committed.
-fn damage_checkpoint(region: &Region, generation: u64) -> anyhow::Result<()> {
+/// Overwrites the Kafka offsets from which the next driver would continue.
+fn damage_checkpoint(region: &Region) -> anyhow::Result<()> {
     let store = region.store();
     let bucket = region.bucket("results");
-    let checkpoint = format!("driver/checkpoints/{generation}/q");
+    let key = "driver/checkpoints/offsets.json";
+    region.block_on(store.head(&bucket, key)).context("the driver has saved no offsets")?;
 
-    let commits = region.block_on(store.list(&bucket, &format!("{checkpoint}/commits/")))?;
-    let batches = commits.iter().filter_map(|file| file.key.rsplit('/').next()?.parse().ok());
-    let newest: u64 = batches.max().context("the driver has committed no batch")?;
-
-    let key = format!("{checkpoint}/offsets/{newest}");
-    region.block_on(store.put(&bucket, &key, "damaged".into(), "text/plain"))?;
+    region.block_on(store.put(&bucket, key, "damaged".into(), "text/plain"))?;
     Ok(())
 }
 
@@ -178,7 +174,7 @@ fn kill_instances(region: &Region, references: &[Reference]) -> anyhow::Result<(
         }
         region.wait_dead(&victim)?;
         if driver.is_on(&victim) {
-            damage_checkpoint(region, driver.generation)?;
+            damage_checkpoint(region)?;
         }
         barrier.open();
 
@@ -212,7 +208,7 @@ fn kill_instances(region: &Region, references: &[Reference]) -> anyhow::Result<(
         left.retain(|role| !lost.contains(role));
         rounds += 1;
     }
-    wait_for_event(region, "checkpoint discarded")?;
+    wait_for_event(region, "record discarded")?;
     Ok(())
 }
 

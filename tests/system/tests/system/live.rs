@@ -1,7 +1,5 @@
 //! Live streams while parts of the cluster fail (docs/internals/live.md).
 
-use std::fs;
-
 use anyhow::{Context, ensure};
 use vp_jobs::{JobId, keys, records::JobResult};
 use vp_system_tests::broadcasts::{
@@ -44,7 +42,7 @@ pub fn kill(region: &Region, slot: &str) -> anyhow::Result<()> {
 }
 
 /// A broker and the driver are killed while SRT arrives. Then live ingest is killed, and another
-/// publisher continues with RTMP until the limit of the length.
+/// publisher continues with RTMP until the stream is deleted, which keeps its recording.
 #[test]
 #[ignore = "needs a region: run make e2e"]
 fn a_stream_outlasts_a_broker_the_driver_and_its_server() -> anyhow::Result<()> {
@@ -73,21 +71,16 @@ fn a_stream_outlasts_a_broker_the_driver_and_its_server() -> anyhow::Result<()> 
             let notes = result.and_then(|result| result.live).map(|live| live.notes);
             Ok(notes.filter(|notes| notes.len() == 3))
         })?;
-        let settings = region.scratch().join("settings.json");
-        let set = |text: &str| {
-            fs::write(&settings, text)?;
-            region.must_succeed(&["web-settings", &settings.to_string_lossy()])
-        };
-        set(r#"{"limits": {"broadcast_hours": 0.005}}"#)?;
-        let ended = stream.wait_notice("at its limit of 18 s", seconds(30));
-        set("{}")?;
-        ended?;
+        let resumed_at = count(&wait_live(region, &job, |_| true)?);
+        wait_live(region, &job, |live| count(live) >= resumed_at + 3)?;
+        region.must_succeed(&["streams", "delete", stream.name])?;
+
         let runs = runs_of_frames(region, &job)?;
         let is_complete =
             runs[0] >= shown * FRAMES_PER_SEGMENT && runs[1..].iter().any(|run| *run >= 150);
         ensure!(is_complete && !publisher.runs(), "{shown} segments became {runs:?}");
         ensure!(find_job(region, stream.name)? == job, "the broadcast did not continue");
-        region.must_succeed(&["streams", "delete", stream.name])
+        Ok(())
     })
 }
 
@@ -105,21 +98,21 @@ fn long_a_stream_ends_without_a_good_publisher() -> anyhow::Result<()> {
         radio.wait_notice("video codec is not supported", seconds(30))?;
 
         let mut publishers = [
-            slides.send(&make_clip(region, "slides.mp4", "-t 60 -s 160x90 -g 9999")?, "rtmp")?,
+            slides.send(&make_clip(region, "slides.mp4", "-t 200 -s 160x90 -g 9999")?, "rtmp")?,
             cancelled.send(&clip, "rtmp")?,
             radio.send(&make_clip(region, "radio.mp4", "-f lavfi -i sine -t 60 -vn")?, "rtmp")?,
         ];
         region.must_succeed(&["jobs", "cancel", find_job(region, cancelled.name)?.as_str()])?;
         cancelled.wait_notice("was cancelled", seconds(30))?;
-        radio.wait_notice("disconnected. The stream has no pictures", seconds(40))?;
-        slides.wait_notice("no keyframe for 20 s", seconds(40))?;
+        radio.wait_notice("disconnected. The stream has no video", seconds(40))?;
+        slides.wait_notice("no keyframe for 2 min", seconds(150))?;
         slides.wait_notice("has ended", seconds(75))?;
         ensure!(
             publishers.iter_mut().all(|publisher| !publisher.runs()),
             "a publisher is still connected"
         );
         let runs = runs_of_frames(region, &find_job(region, slides.name)?)?;
-        ensure!(runs[0] >= 20 * 25, "{runs:?}");
+        ensure!(runs[0] >= 120 * 25, "{runs:?}");
 
         for stream in [slides, cancelled, radio] {
             region.must_succeed(&["streams", "delete", stream.name])?;

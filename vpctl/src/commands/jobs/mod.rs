@@ -3,7 +3,7 @@
 mod download;
 mod edits;
 mod render;
-mod rows;
+pub mod rows;
 pub mod submit;
 mod timeline;
 pub mod watch;
@@ -13,6 +13,7 @@ use std::path::Path;
 use indicatif::MultiProgress;
 use serde_json::json;
 use vp_common::clock::unix_ms;
+use vp_jobs::JobId;
 use vp_store::Store;
 use vp_store::jobs::{self, Job, JobState};
 use vp_trace::{TraceStore, otlp};
@@ -138,16 +139,21 @@ async fn retry(store: &Store, screen: &Screen, job: &Job, wait: bool) -> Exit {
 
     if !wait {
         let output = json!({"job": new_id, "retry_of": id, "key": new_key});
+        let action = if new_id == *id { "is resumed".to_owned() } else { format!("repeats {id}") };
         let text =
-            format!("job {new_id} repeats {id}; `vpctl jobs show {new_id}` shows its progress\n");
+            format!("job {new_id} {action}; `vpctl jobs show {new_id}` shows its progress\n");
         return view::show(screen, &output, &text);
     }
+    wait_for_job(store, screen, &new_id, job.file.as_deref().unwrap_or_default()).await
+}
 
-    let file = &job.file.as_deref().unwrap_or_default().replace(char::is_control, " ");
+/// Shows the job's progress under this label, and then its details.
+pub async fn wait_for_job(store: &Store, screen: &Screen, id: &JobId, label: &str) -> Exit {
+    let label = &label.replace(char::is_control, " ");
     let work = async {
-        let job = wait_until_finished(store, &new_id, file, &MultiProgress::new(), screen).await?;
+        let job = wait_until_finished(store, id, label, &MultiProgress::new(), screen).await?;
         view::show(screen, &job, &render_details(&job, screen))?;
         Ok(if job.state == JobState::Done { 0 } else { EXIT_FAILED })
     };
-    screen.run_interruptibly(work, &format!("the job continues: `vpctl jobs show {new_id}`")).await
+    screen.run_interruptibly(work, &format!("the job continues: `vpctl jobs show {id}`")).await
 }

@@ -20,15 +20,28 @@ pub async fn print(store: &Store, screen: &Screen, job: &Job, arguments: RowsArg
         return Err(Failure::with_advice(problem, "download them from there with any S3 client"));
     }
 
-    let reader = RowsReader::new(store, &job.job, name, after);
-    let interrupted = if follow { 0 } else { EXIT_INTERRUPTED };
-    until_ctrl_c(print_pages(reader, screen, follow)).await.unwrap_or(Ok(interrupted))
+    let mut reader = RowsReader::new(store, &job.job, name, after);
+    print_all(async || reader.read().await, screen, follow).await
 }
 
-async fn print_pages(mut reader: RowsReader<'_>, screen: &Screen, follow: bool) -> Exit {
+/// Prints the pages that `read` returns, up to their end or until Ctrl-C.
+pub async fn print_all(
+    read: impl AsyncFnMut() -> Result<RowsPage, Error>,
+    screen: &Screen,
+    follow: bool,
+) -> Exit {
+    let interrupted = if follow { 0 } else { EXIT_INTERRUPTED };
+    until_ctrl_c(print_pages(read, screen, follow)).await.unwrap_or(Ok(interrupted))
+}
+
+async fn print_pages(
+    mut read: impl AsyncFnMut() -> Result<RowsPage, Error>,
+    screen: &Screen,
+    follow: bool,
+) -> Exit {
     let mut is_reachable = true;
     loop {
-        match reader.read().await {
+        match read().await {
             Ok(RowsPage::Bytes(bytes)) => match write_rows(screen, &bytes) {
                 Ok(()) => is_reachable = true,
                 Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(0),

@@ -15,13 +15,22 @@ pub fn is_av1(description: &[u8]) -> bool {
     sample_entry(description).is_some_and(|(kind, _)| &kind == b"av01")
 }
 
-/// Returns the decoder configuration record of H.264 (ISO 14496-15, 5.3.3.1) or of AV1 (AV1 Codec
-/// ISO Media File Format Binding, 2.3).
+/// Returns the decoder configuration record of H.264 or HEVC (ISO 14496-15, 5.3.3.1 and 8.3.3.1),
+/// or of AV1 (AV1 Codec ISO Media File Format Binding, 2.3).
 pub fn video_configuration(description: &[u8]) -> Option<&[u8]> {
     const VISUAL_FIELDS_BYTES: usize = 78;
     let (_, entry) = sample_entry(description)?;
-    let kind = if is_av1(description) { b"av1C" } else { b"avcC" };
-    find(entry.get(VISUAL_FIELDS_BYTES..)?, &[kind])
+    let children = entry.get(VISUAL_FIELDS_BYTES..)?;
+    [b"avcC", b"hvcC", b"av1C"].into_iter().find_map(|kind| find(children, &[kind]))
+}
+
+/// Returns whether one decoder can play the video of both descriptions in a row. They also contain
+/// what does not matter for that, such as the bit rate.
+pub fn is_same_video_format(one: &[u8], other: &[u8]) -> bool {
+    let find_codec = |description| sample_entry(description).map(|(kind, _)| kind);
+    find_codec(one) == find_codec(other)
+        && coded_size(one) == coded_size(other)
+        && video_configuration(one) == video_configuration(other)
 }
 
 /// Returns the RFC 6381 codec string of a video rendition, such as `avc1.64001f`.

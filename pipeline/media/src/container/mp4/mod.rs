@@ -17,7 +17,9 @@ mod track;
 pub(crate) mod write;
 
 pub(crate) use boxes::{find, wrap};
-pub(crate) use description::{codec_name, coded_size, sample_entry, video_configuration};
+pub(crate) use description::{
+    codec_name, coded_size, is_same_video_format, sample_entry, video_configuration,
+};
 pub use read::{Movie, begins_as_mp4, find_incomplete_fragment};
 pub use sample::Sample;
 pub use track::Track;

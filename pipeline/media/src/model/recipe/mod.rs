@@ -18,5 +18,5 @@ mod yaml;
 pub use error::InvalidRecipe;
 pub use parse::schema;
 pub use resolved::{
-    AudioSettings, Codec, Effect, Excerpt, Grid, Kind, Output, Recipe, VideoSettings,
+    AudioSettings, Codec, Effect, Excerpt, Grid, Kind, LiveVideo, Output, Recipe, VideoSettings,
 };

@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 use serde_saphyr::Spanned;
 
 use super::error::{InvalidRecipe, Problem};
-use super::resolved::{Kind, Output, Recipe};
-use super::setting::Setting;
+use super::resolved::{Kind, LiveVideo, Output, Recipe};
+use super::setting::{Choice, Setting};
 use super::syntax::{self, OutputSettings};
 use super::yaml::read_output;
 use crate::model::edits::{Edits, Watermark, check_image};
@@ -52,6 +52,10 @@ struct RecipeFile {
     /// poster, contact sheet or thumbnail.
     #[serde(default)]
     transform: Setting<String>,
+    /// What becomes of a live stream's video: `ladder` encodes it, `copy` records it as it was
+    /// sent, and `none` keeps only the rows. It has no effect on files.
+    #[serde(default)]
+    live_video: Choice<LiveVideo>,
 }
 
 #[derive(Deserialize)]
@@ -135,6 +139,7 @@ fn parse_recipe(
         edits,
         watermark_png,
         transform: transform.transpose()?,
+        live_video: file.live_video.resolve("live_video")?,
         functions: BTreeMap::new(),
     })
 }

@@ -26,6 +26,8 @@ pub struct Recipe {
     /// The name of the function through which the frames of all videos and stills pass.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub transform: Option<String>,
+    #[serde(default, skip_serializing_if = "LiveVideo::is_ladder")]
+    pub live_video: LiveVideo,
     /// The version of each function that the recipe names. [`Self::bind`] adds them after parsing.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub functions: BTreeMap<String, Function>,
@@ -162,6 +164,21 @@ pub enum Effect {
     None,
     Grayscale,
     Edges,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum LiveVideo {
+    #[default]
+    Ladder,
+    Copy,
+    None,
+}
+
+impl LiveVideo {
+    pub fn is_ladder(&self) -> bool {
+        *self == Self::Ladder
+    }
 }
 
 /// H.264 is encoded by x264, and AV1 by SVT-AV1.

@@ -22,9 +22,12 @@ pub fn write_live_master(renditions: &Renditions, has_closed_captions: bool) -> 
     let codec = playlist::guess_codec_name(Codec::H264);
     let variants = renditions.videos.iter().enumerate().map(|(index, video)| {
         let uri = name_playlist(RenditionId::Video(index));
+        let variant = playlist::create_variant(uri, video.size, codec, &audio_group);
         VariantStream {
             bandwidth: 1000 * u64::from(video.max_kbps.unwrap_or_default() + audio_kbps),
-            ..playlist::create_variant(uri, video.size, codec, &audio_group)
+            // Players find the codec of copied video in its segments.
+            codecs: variant.codecs.filter(|_| !renditions.copies_video),
+            ..variant
         }
     });
     playlist::write_master(variants.collect(), audio_group, has_closed_captions)

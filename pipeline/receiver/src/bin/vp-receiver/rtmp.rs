@@ -11,7 +11,7 @@ use vp_receiver::rtmp::{Event, Session};
 
 use crate::parent;
 
-/// Returns when the publisher has closed the connection.
+/// Returns when the publisher has ended its stream, or has closed the connection.
 pub fn receive() -> anyhow::Result<()> {
     // Unlike a `TcpStream`, a `File` needs none of the system calls for sockets.
     let mut connection = File::from(io::stdin().as_fd().try_clone_to_owned()?);
@@ -30,15 +30,17 @@ pub fn receive() -> anyhow::Result<()> {
                     parent::ask(target)?;
                     parent::on_hang_up(|| process::exit(0))?;
                 }
-                Event::Media(message) => {
-                    let Some(tags) = writer.write(message)? else { continue };
-                    if tags.begins_file {
-                        parent::send(&Report::NewFile)?;
-                    }
-                    parent::send_media(&tags.bytes)?;
-                }
+                Event::Media(message) => pass_on(writer.write(message)?)?,
+                Event::Unpublish => return Ok(pass_on(writer.finish()?)?),
             }
         }
     }
-    Ok(())
+    Ok(pass_on(writer.finish()?)?)
+}
+
+fn pass_on(reports: Vec<Report>) -> io::Result<()> {
+    reports.iter().try_for_each(|report| match report {
+        Report::Media(bytes) => parent::send_media(bytes),
+        report => parent::send(report),
+    })
 }

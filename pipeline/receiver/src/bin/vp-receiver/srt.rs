@@ -8,6 +8,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use vp_media::live::AudioMode;
 use vp_receiver::report::{MAX_BODY_BYTES, Report};
 
 use crate::libsrt::{Received, Socket};
@@ -64,7 +65,7 @@ pub fn receive() -> anyhow::Result<()> {
             // Until now the publisher may have lacked the last response of the handshake, which
             // only the listener repeats.
             listener.close();
-            parent::send(&Report::NewFile)?;
+            parent::send(&Report::NewFile(AudioMode::Copy))?;
             has_begun = true;
         }
         parent::send_media(&payload)?;

@@ -1,0 +1,171 @@
+//! Tests `vpctl streams rows` and the retention of archives with a real S3 server.
+
+use serde_json::{Value, json};
+use vp_jobs::archive::{ArchiveEnds, ArchivePart, ArchivePosition, Retention, Series, format_part};
+use vp_jobs::input::Broadcast;
+use vp_jobs::plan::{PlannedBroadcast, PlannedInput};
+use vp_jobs::records::Submitted;
+use vp_jobs::{JobId, Plan, Recipe, keys};
+use vp_media::model::{limits::Limits, task::JobSpec};
+use vp_store::archive::Keeper;
+
+use crate::{run, store::Store};
+
+const STREAM: &str = "0123456789ab";
+const MINUTE_MS: u64 = 60_000;
+const VIDEO_BYTES: u64 = 1000;
+const RECIPE: &str = "{summary: Own, outputs: [{name: a.jsonl, kind: rows, function: own}]}";
+
+async fn put(store: &Store, key: &str, content: &str) {
+    store.objects.put("results", key, content.to_owned().into(), "text/plain").await.unwrap();
+}
+
+fn format_row(minute: u64) -> String {
+    format!("{{\"time_s\": 0, \"unix_ms\": {}}}\n", minute * MINUTE_MS)
+}
+
+/// Writes a finished broadcast that has a part and a row for each of these minutes since 1970.
+async fn archive(store: &Store, minutes: std::ops::Range<u64>, retention: Retention) -> JobId {
+    let mut submitted = Submitted::from_broadcast(Broadcast {
+        owner: "ada".into(),
+        stream: STREAM.into(),
+        title: "door".into(),
+        started_unix_ms: minutes.start * MINUTE_MS,
+        export: None,
+    });
+    submitted.submitted_unix_ms = minutes.start * MINUTE_MS;
+    let job = submitted.job.clone();
+    put(store, &keys::submitted(&job), &json!(submitted).to_string()).await;
+    for marker in submitted.markers().iter().filter(|marker| **marker != keys::open(&job)) {
+        put(store, marker, "").await;
+    }
+
+    let recipe = Recipe::parse("own", "own.yaml", RECIPE).unwrap();
+    let planned = PlannedBroadcast { stream: STREAM.into(), retention, ..Default::default() };
+    let plan = Plan {
+        job: job.clone(),
+        owner: "ada".into(),
+        input: PlannedInput::Broadcast(planned),
+        batch: None,
+        destination: None,
+        sample_factor: None,
+        outputs: recipe.outputs.iter().map(Into::into).collect(),
+        duration_s: None,
+        planning: None,
+        spec: JobSpec { recipe, limits: Limits::default(), source: None },
+    };
+    put(store, &keys::plan(&job), &json!(plan).to_string()).await;
+
+    let mut ends = ArchiveEnds::default();
+    for minute in minutes {
+        ends.video = write_part(store, &job, Series::Video, ends.video, minute).await;
+        ends.rows = write_part(store, &job, Series::Rows, ends.rows, minute).await;
+    }
+    let result =
+        json!({"job": job, "state": "done", "generation": 1, "archive": ends, "closed_unix_ms": 1});
+    for key in [keys::result(&job), keys::closed(&job)] {
+        put(store, &key, &result.to_string()).await;
+    }
+    job
+}
+
+async fn write_part(
+    store: &Store,
+    job: &JobId,
+    series: Series,
+    start: ArchivePosition,
+    minute: u64,
+) -> ArchivePosition {
+    let number = format_part(start.part);
+    let stem = format!("{number}-0");
+    let (key, content) = match series {
+        Series::Video => {
+            (keys::archived_video(job, &format!("{stem}.v0.m4s")), "v".repeat(VIDEO_BYTES as usize))
+        }
+        Series::Rows => (keys::archived_rows(job, &format!("{stem}.a.jsonl")), format_row(minute)),
+    };
+    put(store, &key, &content).await;
+
+    let end = ArchivePosition {
+        part: start.part + 1,
+        segment: start.segment + 30,
+        time_s: start.time_s + 60.0,
+        unix_ms: (minute + 1) * MINUTE_MS,
+        bytes: vec![start.count_bytes(0) + content.len() as u64],
+    };
+    let start_unix_ms = minute * MINUTE_MS;
+    let part = ArchivePart { start, end, start_unix_ms, stem, video: None, audio: None };
+    put(store, &keys::archive_part(job, series.name(), &number), &json!(part).to_string()).await;
+    part.end
+}
+
+#[track_caller]
+fn read_rows(store: &Store, options: &[&str], code: i32, errors: &[&str]) -> Vec<Value> {
+    let mut command = store.vpctl();
+    command.args(["streams", "--owner", "ada", "rows", STREAM]).args(options);
+    run(&mut command, code, errors).lines().map(|line| line.parse().unwrap()).collect()
+}
+
+fn list_minutes(rows: &[Value]) -> Vec<u64> {
+    rows.iter().map(|row| row["unix_ms"].as_u64().unwrap() / MINUTE_MS).collect()
+}
+
+async fn count_objects(store: &Store, prefix: &str) -> usize {
+    store.objects.list("results", prefix).await.unwrap().len()
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn a_time_or_a_cursor_leads_through_all_later_broadcasts() {
+    let store = Store::start().await;
+    archive(&store, 10..13, Retention::default()).await;
+    archive(&store, 20..22, Retention::default()).await;
+
+    let rows = read_rows(&store, &[], 0, &[]);
+    assert_eq!(list_minutes(&rows), [10, 11, 12, 20, 21]);
+    for (index, row) in rows.iter().enumerate() {
+        let cursor = row["vp_cursor"].as_str().unwrap();
+        assert_eq!(read_rows(&store, &["--after", cursor], 0, &[]), rows[index + 1..]);
+    }
+
+    let read_since = |time| read_rows(&store, &["--since", time], 0, &[]);
+    assert_eq!(list_minutes(&read_since("1970-01-01 00:11:30")), [12, 20, 21]);
+    assert_eq!(list_minutes(&read_since("1970-01-01 00:15:00")), [20, 21]);
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn video_expires_before_its_rows_and_an_archive_without_a_retention_stays() {
+    let store = Store::start().await;
+    let retention = Retention { keep_s: Some(600), keep_rows_s: Some(3600) };
+    let job = archive(&store, 10..14, retention).await;
+    let kept_job = archive(&store, 20..21, Retention::default()).await;
+    let first_row = read_rows(&store, &[], 0, &[]).remove(0);
+
+    let pipeline = vp_store::Store {
+        objects: store.objects.clone(),
+        uploads: "uploads".into(),
+        results: "results".into(),
+        cluster: Some("cluster".into()),
+    };
+    let mut keeper = Keeper::new(pipeline, store.cluster());
+    let due_unix_ms = Box::pin(keeper.run_round(22 * MINUTE_MS)).await.unwrap();
+    assert_eq!(due_unix_ms, 23 * MINUTE_MS);
+    assert_eq!(count_objects(&store, &keys::archived_video(&job, "")).await, 2);
+    assert_eq!(list_minutes(&read_rows(&store, &[], 0, &[])), [10, 11, 12, 13, 20]);
+
+    let usage = store.objects.get("cluster", "web/usage/archives/ada.json").await.unwrap().0;
+    let rows_bytes: usize =
+        [10, 11, 12, 13, 20].map(|minute| format_row(minute).len()).iter().sum();
+    assert_eq!(usage, json!({"bytes": 3 * VIDEO_BYTES + rows_bytes as u64}).to_string());
+
+    Box::pin(keeper.run_round(72 * MINUTE_MS)).await.unwrap();
+    assert_eq!(list_minutes(&read_rows(&store, &[], 0, &[])), [12, 13, 20]);
+    read_rows(&store, &["--after", first_row["vp_cursor"].as_str().unwrap()], 1, &["expired"]);
+
+    Box::pin(keeper.run_round(1_000_000 * MINUTE_MS)).await.unwrap();
+    assert_eq!(count_objects(&store, &keys::archive(&job)).await, 0);
+    assert_eq!(count_objects(&store, &keys::records(&job)).await, 0);
+    read_rows(&store, &["--after", &format!("{job}-0")], 1, &["expired"]);
+    assert_eq!(count_objects(&store, &keys::archive(&kept_job)).await, 4);
+}
