@@ -4,10 +4,11 @@ import { useEffect, useState } from "preact/hooks";
 import { isFinished } from "../service/job-state.ts";
 import type { Job } from "../service/schema.ts";
 import { callApi } from "./api.ts";
+import { Archive } from "./archive.tsx";
 import { cluster, countDoneChunks, estimateSecondsLeft, serverNow } from "./events.ts";
 import { formatCount, formatDuration } from "./format.ts";
 import { isCaptioning } from "./job.ts";
-import { EditsNote, FailedAttempts, Outcome, Results } from "./job-results.tsx";
+import { EditsNote, FailedAttempts, Outcome, Results, RetryButton } from "./job-results.tsx";
 import { runAction } from "./notices.ts";
 import { ClosePlayer, getPlayback, openPreview, Player } from "./player.tsx";
 import { RowsWithoutPlayer } from "./rows.tsx";
@@ -27,6 +28,9 @@ export function JobCard({ job }: { job: Job }) {
       {isFinished(job) ? <Outcome job={job} /> : <OpenCard job={job} />}
       <Player job={job} />
       {(isFinished(job) || job.outputs.length > 0) && <Results job={job} />}
+      {job.stream && job.archive && isFinished(job) && !job.outputs.length && (
+        <Archive stream={job.stream} rowsNames={job.archive.rows} />
+      )}
       <FailedAttempts job={job} />
       {isFinished(job) && <Timeline job={job} />}
     </article>
@@ -53,6 +57,7 @@ function OpenCard({ job }: { job: Job }) {
           )}
           {/* A broadcast cannot be cancelled, because that would discard its recording. */}
           {isOwn(job) && job.live && <ShareButton job={job} />}
+          {isOwn(job) && job.reason_code === "held" && <RetryButton job={job} />}
           {isOwn(job) && !job.live && !job.cancel_requested && (
             <button
               type="button"
@@ -99,7 +104,7 @@ function Status({ job }: { job: Job }) {
   useRenderEverySecond();
   const elapsedS = (serverNow() - job.submitted_unix_ms) / 1000;
   if (job.cancel_requested) return <p>Cancelling</p>;
-  if (job.live) return <LiveStatus live={job.live} seconds={elapsedS} />;
+  if (job.live) return <LiveStatus job={job} seconds={elapsedS} />;
   if (isCaptioning(job)) {
     return (
       <p>
@@ -161,8 +166,8 @@ function TranscodeStatus({ job }: { job: Job }) {
   );
 }
 
-function LiveStatus({ live, seconds }: { live: NonNullable<Job["live"]>; seconds: number }) {
-  if (live.has_ended) {
+function LiveStatus({ job, seconds }: { job: Job; seconds: number }) {
+  if (job.live?.has_ended) {
     return (
       <p>
         <b>The broadcast has ended.</b> Its recording is being made
@@ -173,7 +178,7 @@ function LiveStatus({ live, seconds }: { live: NonNullable<Job["live"]>; seconds
   return (
     <p>
       <b class="on-air">Live.</b>{" "}
-      {live.is_playable
+      {job.live?.is_playable || job.archive
         ? `It began ${formatDuration(seconds)} ago`
         : "The first seconds are being transcoded"}
     </p>

@@ -96,13 +96,7 @@ export function Results({ job }: { job: Job }) {
         <RowsButtons result={result} />
         {isOwn(job) && job.outputs.length > 0 && <ShareButton job={job} />}
         {isOwn(job) && isFinished(job) && job.state !== "done" && !job.is_broadcast && (
-          <button
-            type="button"
-            onClick={() => runAction(() => callApi("POST", `/api/jobs/${job.job}/retry`))}
-            aria-label={`Try again: ${job.file}`}
-          >
-            Try again
-          </button>
+          <RetryButton job={job} />
         )}
         {job.state === "failed" && (
           <button
@@ -119,6 +113,18 @@ export function Results({ job }: { job: Job }) {
       {!media && <RowsWithoutPlayer job={job} />}
       {job.outputs.length > 1 && <OutputList result={result} />}
     </>
+  );
+}
+
+export function RetryButton({ job }: { job: Job }) {
+  return (
+    <button
+      type="button"
+      onClick={() => runAction(() => callApi("POST", `/api/jobs/${job.job}/retry`))}
+      aria-label={`Try again: ${job.file}`}
+    >
+      Try again
+    </button>
   );
 }
 
@@ -140,7 +146,9 @@ function DeleteButton({ job }: { job: Job }) {
 
   return (
     <span class="trailing confirm" role="group" aria-label={`Delete ${job.file}?`}>
-      Delete the original and all results? Backups expire after 30 days.
+      {job.archive
+        ? "Delete this broadcast's archive and all results?"
+        : "Delete the original and all results? Backups expire after 30 days."}
       <button
         type="button"
         class="danger"
@@ -159,7 +167,7 @@ function DeleteButton({ job }: { job: Job }) {
 
 async function copyDetails(job: Job): Promise<void> {
   const lines = [
-    job.is_broadcast ? `broadcast: ${job.file}` : `file: ${job.file} (${job.bytes} bytes)`,
+    job.stream ? `broadcast: ${job.file}` : `file: ${job.file} (${job.bytes} bytes)`,
     `recipe: ${job.recipe}`,
     `job: ${job.job}`,
     `reason: ${job.reason}`,

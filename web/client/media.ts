@@ -31,7 +31,7 @@ export interface Tracks {
 }
 
 interface Options {
-  /** The position at which playback starts. */
+  /** The position at which playback starts, unless the playlist is to decide. */
   seconds?: number;
   /** Playback starts with the audio track of this name. */
   audio?: string;
@@ -168,7 +168,7 @@ function createHlsPlayer(HlsPlayer: typeof Hls, isLive: boolean, options: Option
   return new Player({
     // hls.js loads its worker from a blob, which the content security policy forbids.
     enableWorker: false,
-    startPosition: isLive ? -1 : (options.seconds ?? 0),
+    startPosition: isLive ? -1 : (options.seconds ?? -1),
     capLevelToPlayerSize: true,
     pLoader: PlaylistLoader as HlsConfig["pLoader"],
     audioPreference: options.audio ? { name: options.audio } : undefined,

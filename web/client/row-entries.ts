@@ -18,6 +18,8 @@ export interface RowEntry {
   /** It is unique in this tab. */
   id: number;
   timeS: number;
+  /** Only the rows of a broadcast have this time, and the others have 0. */
+  unixMs: number;
   text: string;
   isGap: boolean;
   box: Box | undefined;
@@ -30,6 +32,7 @@ export function toRowEntry(row: Row): RowEntry {
   return structuredClone({
     id: nextId++,
     timeS: row.time_s,
+    unixMs: typeof row.unix_ms === "number" ? row.unix_ms : 0,
     text: describeRow(row).slice(0, MAX_TEXT_CHARACTERS),
     isGap: Boolean(row.vp_gap),
     box: readBox(row),

@@ -3,6 +3,7 @@
 import type { RefObject } from "preact";
 import { useEffect, useMemo, useState } from "preact/hooks";
 import type { Job } from "../service/schema.ts";
+import { ArchivePlayer } from "./archive.tsx";
 import { findBoxes, guessIntervalS } from "./boxes.ts";
 import { formatDuration, formatPosition } from "./format.ts";
 import { describeError, showNotices } from "./notices.ts";
@@ -118,24 +119,39 @@ function FileRows({ job, name, screen }: Props) {
 }
 
 function RowList({ job, name, rows, screen }: Props & { rows: RowEntry[] }) {
+  const [oldRow, setOldRow] = useState<RowEntry>();
   if (!rows.length) return null;
+
+  const play = ({ element, offsetS, startS }: Screen, row: RowEntry) => {
+    const positionS = row.timeS - offsetS + SEEK_MARGIN_S;
+    const isOld = job.live && positionS < startS;
+    setOldRow(isOld ? row : undefined);
+
+    // The row's frame would otherwise be gone at once, or two players would be heard.
+    element.current?.pause();
+    if (!isOld && element.current) element.current.currentTime = positionS;
+  };
+
   // Without buttons, the list itself needs the focus, so that the keyboard can scroll it.
   return (
-    <ol class="rows" aria-label={`Rows of ${name}`} tabIndex={screen ? undefined : 0}>
-      {rows.map((row) => (
-        <li key={row.id} class={row.isGap ? "gap" : ""} title={row.text}>
-          {screen ? (
-            <button type="button" onClick={() => seekToRow(job, screen, row)}>
-              <RowText row={row} />
-            </button>
-          ) : (
-            <div>
-              <RowText row={row} />
-            </div>
-          )}
-        </li>
-      ))}
-    </ol>
+    <>
+      <ol class="rows" aria-label={`Rows of ${name}`} tabIndex={screen ? undefined : 0}>
+        {rows.map((row) => (
+          <li key={row.id} class={row.isGap ? "gap" : ""} title={row.text}>
+            {screen ? (
+              <button type="button" onClick={() => play(screen, row)}>
+                <RowText row={row} />
+              </button>
+            ) : (
+              <div>
+                <RowText row={row} />
+              </div>
+            )}
+          </li>
+        ))}
+      </ol>
+      {oldRow && job.stream && <ArchivePlayer stream={job.stream} unixMs={oldRow.unixMs} />}
+    </>
   );
 }
 
@@ -145,17 +161,6 @@ function RowText({ row }: { row: RowEntry }) {
       <time>{formatPosition(row.timeS)}</time> <span>{row.text}</span>
     </>
   );
-}
-
-function seekToRow(job: Job, { element, offsetS, startS }: Screen, row: RowEntry): void {
-  const positionS = row.timeS - offsetS + SEEK_MARGIN_S;
-  if (job.live && positionS < startS) {
-    showNotices("The live video no longer has this moment. You can see it in the recording.");
-  } else if (element.current) {
-    // The row's frame would otherwise be gone at once.
-    element.current.pause();
-    element.current.currentTime = positionS;
-  }
 }
 
 // These two are components of their own, so that a new frame does not render the list again.

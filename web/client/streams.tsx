@@ -5,9 +5,14 @@ import { signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
 import type { Recipe, Stream, StreamList, StreamWithKey } from "../service/schema.ts";
 import { callApi } from "./api.ts";
+import { Archive } from "./archive.tsx";
+import { jobs } from "./events.ts";
+import { formatCount, formatDuration } from "./format.ts";
 import { copyText, runAction } from "./notices.ts";
 
 const POLL_INTERVAL_MS = 3000;
+const DAY_S = 24 * 3600;
+const RETENTION_DAYS = [1, 7, 30, 90];
 const ACTION_LABELS = { replaceKey: "Replace key", delete: "Delete" };
 
 const streamList = signal<StreamList>({ is_on: false, streams: [] });
@@ -65,7 +70,8 @@ function NameForm({ recipes }: { recipes: Recipe[] }) {
     event.preventDefault();
     const form = new FormData(event.currentTarget as HTMLFormElement);
     const recipe = form.get("recipe") || undefined;
-    void requestKey("/api/streams", { name: form.get("name"), recipe });
+    const keep_s = Number(form.get("keep_s")) || undefined;
+    void requestKey("/api/streams", { name: form.get("name"), recipe, keep_s });
   };
 
   const listOptions = (canRunLive: boolean) =>
@@ -94,6 +100,14 @@ function NameForm({ recipes }: { recipes: Recipe[] }) {
         {/* These can be chosen, so that the service tells the user what is wrong with them. */}
         <optgroup label="Cannot run live">{listOptions(false)}</optgroup>
       </select>
+      <select name="keep_s" aria-label="Retention of the stream">
+        <option value="">Keep until deleted</option>
+        {RETENTION_DAYS.map((days) => (
+          <option key={days} value={days * DAY_S}>
+            Keep for {formatCount(days, "day")}
+          </option>
+        ))}
+      </select>
       <button class="primary">Create</button>
       <button type="button" onClick={() => (isNaming.value = false)}>
         Cancel
@@ -102,7 +116,11 @@ function NameForm({ recipes }: { recipes: Recipe[] }) {
   );
 }
 
-function StreamCard({ stream: { id, name, recipe, notice } }: { stream: Stream }) {
+function formatRetention(keepS: number): string {
+  return keepS % DAY_S ? formatDuration(keepS) : formatCount(keepS / DAY_S, "day");
+}
+
+function StreamCard({ stream: { id, name, recipe, keep_s, notice } }: { stream: Stream }) {
   const [pendingAction, setPendingAction] = useState<keyof typeof ACTION_LABELS>();
   const confirm = async () => {
     setPendingAction(undefined);
@@ -110,6 +128,7 @@ function StreamCard({ stream: { id, name, recipe, notice } }: { stream: Stream }
     return runAction(() => callApi("DELETE", `/api/streams/${id}`).then(loadStreams));
   };
 
+  const archived = [...jobs.value.values()].find((job) => job.stream === id && job.archive);
   const time = notice && new Date(notice.unix_ms);
   return (
     <article data-stream={id}>
@@ -122,6 +141,7 @@ function StreamCard({ stream: { id, name, recipe, notice } }: { stream: Stream }
           <small>{time.toLocaleString([], { dateStyle: "short", timeStyle: "short" })}</small>
         )}
       </p>
+      {keep_s && <p>Its video is deleted after {formatRetention(keep_s)}.</p>}
       {revealedStream.value?.id === id && <IngestUrls stream={revealedStream.value} />}
       <div class="actions">
         {pendingAction ? (
@@ -152,6 +172,7 @@ function StreamCard({ stream: { id, name, recipe, notice } }: { stream: Stream }
           ))
         )}
       </div>
+      {notice && <Archive stream={id} rowsNames={archived?.archive?.rows ?? []} />}
     </article>
   );
 }

@@ -4,7 +4,7 @@ import { randomBytes, randomUUID } from "node:crypto";
 import path from "node:path";
 import type { Accounts, Caller } from "./accounts.ts";
 import { ApiError } from "./api-error.ts";
-import { isJobId, isRetry, isVisible, sanitizeFileName } from "./ids.ts";
+import { computeBroadcastJobId, isJobId, isRetry, isVisible, sanitizeFileName } from "./ids.ts";
 import { isUpload } from "./input.ts";
 import { isFinished } from "./job-state.ts";
 import { isShareValid } from "./job.ts";
@@ -13,8 +13,16 @@ import type { JobIndex } from "./job-index.ts";
 import { computeRank, listMarkerKeys, outputSizePrefix } from "./markers.ts";
 import type { Quota } from "./quota.ts";
 import { RecordStore } from "./record-store.ts";
-import { keys, RETRY_PREFIX } from "./records.ts";
-import type { CancelRequest, Share, Upload } from "./records.ts";
+import { EXPORT_OUTPUT, EXPORT_SPEC, keys, LIVE_RECIPE, RETRY_PREFIX } from "./records.ts";
+import type {
+  Broadcast,
+  CancelRequest,
+  Interval,
+  Plan,
+  Share,
+  Submitted,
+  Upload,
+} from "./records.ts";
 import type { Store } from "./s3.ts";
 import type { Job } from "./schema.ts";
 
@@ -24,6 +32,8 @@ export const IMMUTABLE_MAX_AGE_MS = 60_000;
 const LIVE_MAX_AGE_MS = 250;
 const SHARE_SECRET_BYTES = 16;
 const DAY_MS = 24 * 3600 * 1000;
+
+type Export = Omit<Broadcast, "started_unix_ms"> & { export: Interval };
 
 interface Dependencies {
   store: Store;
@@ -107,15 +117,26 @@ export class JobActions {
     this.#index.invalidate([keys.cancel(id)]);
   }
 
-  /** Starts a new job with a copy of the source. Returns its id. */
+  /** Resumes a job that is held, or starts a new one with the same source. Returns its id. */
   async retry(owner: string, id: string): Promise<string> {
     const job = await this.#getOwned(owner, id);
+    if (job.reason_code === "held") {
+      await this.#store.put(this.#buckets.results, keys.retry(id), "{}");
+      return id;
+    }
     if (!isFinished(job)) {
       throw new ApiError(
         409,
         "job-open",
         "This video is still being processed. Cancel it first, or wait.",
       );
+    }
+
+    const submitted = this.#index.cachedSubmission(id);
+    if (submitted && !isUpload(submitted) && submitted.export) {
+      const { stream, title, export: interval } = submitted;
+      const bytes = job.outputs.reduce((sum, output) => sum + output.bytes, 0);
+      return this.export({ owner, stream, title, export: interval }, bytes);
     }
 
     const problem = "The original file no longer exists on the server. Upload it again.";
@@ -133,6 +154,32 @@ export class JobActions {
     } finally {
       await this.#quota.release(owner, key);
     }
+  }
+
+  /** Does the same as `begin_export` in pipeline/transcode, if the quota has room for `bytes`. */
+  async export(source: Export, bytes: number): Promise<string> {
+    const { owner, stream } = source;
+    const { results } = this.#buckets;
+    const now = Date.now();
+    const broadcast = { ...source, started_unix_ms: now };
+    const job = computeBroadcastJobId(broadcast);
+    const submitted: Submitted = { ...broadcast, job, recipe: LIVE_RECIPE, submitted_unix_ms: now };
+    const input = { stream, ...source.export };
+    const plan: Plan = { job, owner, input, outputs: [EXPORT_OUTPUT], spec: EXPORT_SPEC };
+
+    const key = `${owner}/${job}`;
+    await this.#quota.reserve(owner, { key, bytes, upload_id: null });
+    try {
+      await this.#store.put(results, keys.plan(job), JSON.stringify(plan));
+      await this.#store.put(results, keys.submitted(job), JSON.stringify(submitted));
+      await Promise.all(
+        listMarkerKeys(submitted).map((each) => this.#store.put(results, each, "")),
+      );
+    } finally {
+      await this.#quota.release(owner, key);
+    }
+    this.#index.invalidate([keys.submitted(job)]);
+    return job;
   }
 
   async delete(owner: string, id: string): Promise<Job> {
@@ -163,12 +210,10 @@ export class JobActions {
     await this.#store.delete(cluster, [keys.share(id)]);
 
     const finalKeys = [keys.closed(id), keys.submitted(id)];
-    const prefixes = [keys.output(id, ""), keys.work(id), keys.records(id)];
+    const prefixes = [keys.output(id, ""), keys.archive(id), keys.work(id), keys.records(id)];
     if (submitted) prefixes.push(outputSizePrefix(submitted));
     for (const prefix of prefixes) {
-      const objects = await this.#store.list(results, prefix);
-      const otherKeys = objects.map(({ key }) => key).filter((key) => !finalKeys.includes(key));
-      await this.#store.delete(results, otherKeys);
+      await this.#store.deleteAll(results, prefix, finalKeys);
     }
 
     if (submitted) await this.#store.delete(results, listMarkerKeys(submitted));
@@ -178,12 +223,7 @@ export class JobActions {
 
   /** Deletes the images of an owner's watermarks. */
   async removeWatermarks(owner: string): Promise<void> {
-    const { results } = this.#buckets;
-    const listed = await this.#store.list(results, keys.watermark(owner, ""));
-    await this.#store.delete(
-      results,
-      listed.map(({ key }) => key),
-    );
+    await this.#store.deleteAll(this.#buckets.results, keys.watermark(owner, ""));
   }
 
   /** Creates a link with which anybody can watch the video. An earlier link stops working. */

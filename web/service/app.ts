@@ -17,8 +17,8 @@ import { limitOpenRequests, limitPipelining } from "./open-requests.ts";
 import { buildOpenApi } from "./openapi.ts";
 import { getOrigin, identifyClient, isSecure } from "./proxies.ts";
 import { MAX_BODY_BYTES, readBody } from "./request-body.ts";
+import type { Route, Services } from "./route.ts";
 import { createRoutes } from "./routes.ts";
-import type { Route, Services } from "./routes.ts";
 import type { ErrorBody } from "./schema.ts";
 import {
   addSessionRoutes,

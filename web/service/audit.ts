@@ -29,6 +29,7 @@ const ACTIONS: Record<string, string> = {
   "DELETE /api/tokens/:token": "tokens delete",
   "POST /api/streams": "streams create",
   "POST /api/streams/:stream/key": "streams replace-key",
+  "POST /api/streams/:stream/exports": "streams export",
   "DELETE /api/streams/:stream": "streams delete",
   "POST /api/watermarks": "watermarks add",
   "POST /api/uploads": "uploads begin",

@@ -21,28 +21,52 @@ export function filterMasterPlaylist(stored: string, live: Live): string | undef
   );
 }
 
+/** Makes a playlist one of its stream, which the stream's next broadcast continues. */
+export interface Succession {
+  /** The address of the broadcast's files, relative to the playlist. */
+  directory: string;
+  startUnixMs: number;
+}
+
 /**
  * Returns undefined for an unknown or dropped rendition, so that the player switches to another.
  */
-export function buildMediaPlaylist(name: string, live: Live): string | undefined {
+export function buildMediaPlaylist(
+  name: string,
+  live: Live,
+  succession?: Succession,
+): string | undefined {
   const [, kind, number] = MEDIA_PLAYLIST.exec(name) ?? [];
   if (!kind || (kind === "v" && Number(number) < live.dropped_renditions)) return undefined;
   const rendition = kind + number;
-  const first = Number(live.first);
-  const segments = live.segments.flatMap((durations, index) => {
-    const seconds = Number(kind === "v" ? durations.video_s : durations.audio_s);
-    const uri = `${LIVE_PREFIX}-${rendition}-${first + index}.m4s`;
-    return seconds ? [`#EXTINF:${seconds.toFixed(5)},`, uri] : [];
-  });
+  const directory = succession?.directory ?? "";
 
+  const lines: string[] = [];
+  let previousInit: string | undefined;
+  for (const [index, { video_s, audio_s, format }] of live.segments.entries()) {
+    const seconds = kind === "v" ? video_s : audio_s;
+    if (!seconds) continue;
+
+    const init = kind === "v" && format ? `${rendition}.${format}.mp4` : `${rendition}.mp4`;
+    if (init !== previousInit) lines.push(`#EXT-X-MAP:URI="${directory}${init}"`);
+    previousInit = init;
+    const uri = `${directory}${LIVE_PREFIX}-${rendition}-${live.first + index}.m4s`;
+    lines.push(`#EXTINF:${seconds.toFixed(5)},`, uri);
+  }
+
+  // Copied video has segments of whole GOPs, however long those are.
+  const durationsS = live.segments.flatMap(({ video_s, audio_s }) => [video_s, audio_s]);
+  const targetS = Math.max(LIVE_TARGET_DURATION_S, ...durationsS.map(Math.round));
+  // Segments last longer than a second on average, so both sequences ascend across broadcasts.
+  const startS = Math.floor((succession?.startUnixMs ?? 0) / 1000);
   return [
     "#EXTM3U",
     "#EXT-X-VERSION:7",
-    `#EXT-X-TARGETDURATION:${LIVE_TARGET_DURATION_S}`,
-    `#EXT-X-MEDIA-SEQUENCE:${first}`,
-    `#EXT-X-MAP:URI="${rendition}.mp4"`,
-    ...segments,
-    ...(hasEnded(live) ? ["#EXT-X-ENDLIST"] : []),
+    `#EXT-X-TARGETDURATION:${targetS}`,
+    ...(succession ? [`#EXT-X-DISCONTINUITY-SEQUENCE:${startS}`] : []),
+    `#EXT-X-MEDIA-SEQUENCE:${startS + live.first}`,
+    ...lines,
+    ...(hasEnded(live) && !succession ? ["#EXT-X-ENDLIST"] : []),
     "",
   ].join("\n");
 }

@@ -1,10 +1,15 @@
 // The input of a job, which is an upload or a broadcast: `JobInput` in pipeline/jobs.
 
 import { computeBroadcastJobId, computeUploadJobId, getOwner } from "./ids.ts";
-import type { JobInput, Submitted, Upload } from "./records.ts";
+import type { Broadcast, JobInput, Submitted, Upload } from "./records.ts";
 
 export function isUpload(input: JobInput): input is Upload {
   return "key" in input;
+}
+
+/** An export has the same record as a broadcast, with an interval. */
+export function isBroadcast(input: JobInput): input is Broadcast & { export?: null } {
+  return !isUpload(input) && !input.export;
 }
 
 /** Batches are for operators, so the web app ignores their jobs and has no type for them. */

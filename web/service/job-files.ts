@@ -5,6 +5,7 @@ import path from "node:path";
 import { IMMUTABLE_MAX_AGE_MS } from "./actions.ts";
 import { ApiError } from "./api-error.ts";
 import { buildMediaPlaylist, filterMasterPlaylist } from "./broadcast.ts";
+import type { Succession } from "./broadcast.ts";
 import type { JobIndex } from "./job-index.ts";
 import { isArtifactName, truncatePlaylist } from "./preview.ts";
 import { ReadCache } from "./read-cache.ts";
@@ -101,16 +102,28 @@ export class JobFiles {
   }
 
   /** Serves a playlist or a segment of a broadcast whose job was just read. */
-  async serveLive(job: Job, name: string, origin: Origin): Promise<FileResponse> {
+  async serveLive(
+    job: Job,
+    name: string,
+    origin: Origin,
+    succession?: Succession,
+  ): Promise<FileResponse> {
     const notFound = new ApiError(404, "live-unknown", "This broadcast has no such file now.");
     const live = job.live?.is_playable && this.#index.cachedLiveWindow(job.job);
     if (!live || !isArtifactName(name)) throw notFound;
     if (!name.endsWith(".m3u8")) return this.#signSegment(job, name, origin);
 
     const master = name === LIVE_MASTER_PLAYLIST && (await this.#readPlaylist(job, name));
-    const text = master ? filterMasterPlaylist(master, live) : buildMediaPlaylist(name, live);
+    const text = master
+      ? filterMasterPlaylist(master, live)
+      : buildMediaPlaylist(name, live, succession);
     if (!text) throw notFound;
     return { text, contentType: getContentType(name) };
+  }
+
+  signArchivedTrack(key: string, origin: Origin): Promise<string> {
+    const headers = { contentType: getContentType(key) };
+    return this.#store.signGet(this.#bucket, key, headers, PLAYBACK_URL_SECONDS, origin);
   }
 
   readTrace(job: Job): Promise<Trace> {
@@ -135,7 +148,7 @@ export class JobFiles {
   }
 }
 
-function getContentType(name: string): string {
+export function getContentType(name: string): string {
   return CONTENT_TYPES.get(path.extname(name)) ?? "application/octet-stream";
 }
 

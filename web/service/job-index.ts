@@ -3,8 +3,10 @@
 
 import type { ZodType } from "zod";
 import type { Accounts } from "./accounts.ts";
+import { EMPTY_SERIES } from "./archive.ts";
+import type { Archive, Series } from "./archive.ts";
 import { isJobId, isVisible } from "./ids.ts";
-import { computeJobId, getInputOwner, isBatchItem, isUpload } from "./input.ts";
+import { computeJobId, getInputOwner, isBatchItem, isBroadcast } from "./input.ts";
 import { isFinished } from "./job-state.ts";
 import { buildJob, describeUpload, isShareValid } from "./job.ts";
 import type { Records } from "./job.ts";
@@ -80,6 +82,13 @@ export class JobIndex {
   /** Returns the playable segments of a broadcast that was just read. */
   cachedLiveWindow(id: string): Live | undefined {
     return this.#entries.last(id)?.result?.live ?? undefined;
+  }
+
+  /** Returns the archive of a broadcast that was just read. */
+  cachedArchive(id: string, series: Series): Archive {
+    const entry = this.#entries.last(id);
+    const ends = (entry?.closed ?? entry?.result)?.archive;
+    return { job: id, series, end: ends?.[series] ?? EMPTY_SERIES };
   }
 
   /**
@@ -261,7 +270,7 @@ export class JobIndex {
       closed = { job: id, state: "failed", generation: 0, closed_unix_ms };
     }
 
-    const canBeShared = (closed ?? result)?.outputs?.length || (!closed && !isUpload(submitted));
+    const canBeShared = (closed ?? result)?.outputs?.length || (!closed && isBroadcast(submitted));
     const share = canBeShared ? await this.#readShare(submitted) : undefined;
     const cancelRequested = etags.has(keys.cancel(id));
     const records = { submitted, plan, result, closed, cancelRequested, share, damaged };

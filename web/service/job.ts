@@ -5,7 +5,7 @@ import { unescape } from "node:querystring";
 import { hasEnded } from "./broadcast.ts";
 import { computeUploadJobId, encodeFileName } from "./ids.ts";
 import type { JobSettings } from "./ids.ts";
-import { getInputOwner, isUpload } from "./input.ts";
+import { getInputOwner, isBroadcast, isUpload } from "./input.ts";
 import {
   DEFAULT_RECIPE,
   EDITS_METADATA,
@@ -68,7 +68,11 @@ export function buildJob(records: Records): Job {
     playable_s: running?.playable_s || null,
     live: getLiveStatus(records),
     is_audio_only: Boolean(result?.audio && !result.video),
-    is_broadcast: !isUpload(submitted),
+    is_broadcast: isBroadcast(submitted),
+    stream: isUpload(submitted) ? null : submitted.stream,
+    archive: result?.archive?.video.part
+      ? { end_unix_ms: result.archive.video.unix_ms, rows: listRowsNames(plan) }
+      : null,
     // The worker is left out, because only administrators may see instances.
     failed_attempts: (result?.failed_attempts ?? []).map(({ task, attempt, reason }) => ({
       task,
@@ -98,13 +102,18 @@ export function buildJob(records: Records): Job {
   };
 }
 
+function listRowsNames(plan: Plan | undefined): string[] {
+  return (plan?.outputs ?? []).filter(({ kind }) => kind === "rows").map(({ name }) => name);
+}
+
 function getLiveStatus({ submitted, plan, result, closed }: Records): Job["live"] {
-  if (isUpload(submitted) || closed) return null;
+  if (!isBroadcast(submitted) || closed) return null;
   const live = result?.live;
-  const names = (plan?.outputs ?? []).filter(({ kind }) => kind === "rows").map(({ name }) => name);
+  const names = listRowsNames(plan);
+  const hasVideo = plan && "renditions" in plan.input && plan.input.renditions > 0;
   const lag_s = Math.round(live?.rows?.lag_s ?? 0);
   return {
-    is_playable: Boolean(live?.segments.length),
+    is_playable: Boolean(hasVideo && live?.segments.length),
     has_ended: live ? hasEnded(live) : Boolean(result && result.state !== "processing"),
     notes: live?.notes ?? [],
     ...(names.length ? { rows: { names, lag_s } } : {}),

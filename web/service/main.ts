@@ -5,6 +5,7 @@ import { serve } from "@hono/node-server";
 import { Accounts } from "./accounts.ts";
 import { JobActions } from "./actions.ts";
 import { createApp } from "./app.ts";
+import { Parts } from "./archive.ts";
 import { readAssets } from "./assets.ts";
 import { startBackgroundTasks } from "./background.ts";
 import { ClusterWatcher } from "./cluster.ts";
@@ -21,6 +22,7 @@ import { readSettings, SettingsError } from "./settings.ts";
 import type { Settings } from "./settings.ts";
 import { SharedSettings } from "./shared-settings.ts";
 import { Signer } from "./signer.ts";
+import { StreamContent } from "./stream-content.ts";
 import { Streams } from "./streams.ts";
 import { Tokens } from "./tokens.ts";
 import { Uploads } from "./uploads.ts";
@@ -56,6 +58,10 @@ const feed = new Feed(
 const sharedSettings = new SharedSettings(store, buckets.cluster);
 const quota = new Quota({ store, index, accounts, settings: sharedSettings, buckets });
 const actions = new JobActions({ store, index, accounts, quota, buckets });
+const files = new JobFiles(store, index, buckets.results);
+const parts = new Parts(store, buckets.results);
+const rows = new Rows(store, index, parts, buckets.results);
+const streams = new Streams(store, buckets.cluster, sharedSettings, accounts);
 let isStopping = false;
 
 const app = createApp({
@@ -63,8 +69,8 @@ const app = createApp({
   uploads: new Uploads(store, index, quota, buckets.uploads),
   watermarks: new Watermarks(store, buckets.results),
   actions,
-  files: new JobFiles(store, index, buckets.results),
-  rows: new Rows(store, buckets.results),
+  files,
+  rows,
   cluster,
   recipes: () => listAvailableRecipes(store, buckets),
   assets: await readAssets(path.join(import.meta.dirname, "client")),
@@ -72,7 +78,8 @@ const app = createApp({
   quota,
   proxies: settings.proxies,
   tokens: new Tokens(store, buckets.cluster),
-  streams: new Streams(store, buckets.cluster, sharedSettings, accounts),
+  streams,
+  content: new StreamContent({ index, actions, streams, files, rows, parts }),
   settings: sharedSettings,
   s3Origins: settings.isS3SameOrigin
     ? "same"

@@ -1,11 +1,11 @@
 // The empty objects by which jobs are found: `Submitted::markers` in pipeline/jobs.
 
 import { isJobId, isValidOwner } from "./ids.ts";
-import { getInputOwner, isUpload } from "./input.ts";
+import { getInputOwner, isBroadcast, isUpload } from "./input.ts";
 import { keys, LAST_UNIX_MS } from "./records.ts";
 import type { Submitted } from "./records.ts";
 
-/** A key in `newest/`, `owners/`, `output-sizes/` or `deleted-retries/`. */
+/** A key in `newest/`, `owners/`, `streams/`, `output-sizes/` or `deleted-retries/`. */
 export interface Marker {
   key: string;
   job: string;
@@ -27,7 +27,8 @@ export function listMarkerKeys(submitted: Submitted): string[] {
   const rank = computeRank(submitted_unix_ms);
   const storedBytes = isUpload(submitted) ? submitted.size : 0;
   const owned = isValidOwner(owner) ? [keys.owned(owner, rank, job, String(storedBytes))] : [];
-  return [keys.open(job), keys.newest(rank, job), ...owned];
+  const aired = isBroadcast(submitted) ? [keys.broadcast(owner, submitted.stream, rank, job)] : [];
+  return [keys.open(job), keys.newest(rank, job), ...owned, ...aired];
 }
 
 /** The prefix of the marker that `publish` writes for the outputs of one job. */

@@ -1,7 +1,7 @@
 // The OpenAPI description, generated from the table of routes.
 
 import { z } from "zod";
-import type { Route } from "./routes.ts";
+import type { Route } from "./route.ts";
 import { ErrorBody } from "./schema.ts";
 
 const describeJson = (type: z.ZodType, io: "input" | "output") => ({

@@ -35,7 +35,7 @@ export function measureAgeMs(reservation: Reservation): number {
 }
 
 interface Usage {
-  /** The total size of originals, results and unfinished uploads. */
+  /** The total size of originals, results, archives and unfinished uploads. */
   bytes: number;
   unfinished: Reservation[];
   /** It is false if `bytes` includes a cached sum, which can be too high. */
@@ -129,9 +129,10 @@ export class Quota {
 
   /** `reservations` must be read first, so that an upload that ends meanwhile is counted once. */
   async #computeUsage(owner: string, reservations: Reservation[]): Promise<Usage> {
-    const [uploads, results] = await Promise.all([
+    const [uploads, results, archives] = await Promise.all([
       this.#countMarkers(keys.owned_by(owner)),
       this.#countMarkers(keys.output_sizes(owner)),
+      this.#records.read("ArchiveUsage", keys.archive_usage(owner)),
     ]);
     const unfinished: Reservation[] = [];
     for (const reservation of reservations) {
@@ -141,7 +142,8 @@ export class Quota {
     const newerBytes = sumBytes(uploads.markers) + sumBytes(results.markers);
     const olderBytes = (uploads.older?.bytes ?? 0) + (results.older?.bytes ?? 0);
     const isExact = !uploads.older && !results.older;
-    return { bytes: newerBytes + olderBytes + sumBytes(unfinished), unfinished, isExact };
+    const bytes = newerBytes + olderBytes + (archives?.bytes ?? 0) + sumBytes(unfinished);
+    return { bytes, unfinished, isExact };
   }
 
   /** A reservation outlives its upload for a moment, or for longer if the service dies. */

@@ -5,10 +5,16 @@ import { ApiError } from "./api-error.ts";
 import { log } from "./log.ts";
 import { DEFINITIONS as JOB_DEFINITIONS } from "./records/job-schemas.ts";
 import { DEFINITIONS as WEB_DEFINITIONS } from "./records/schemas.ts";
-import type { Closed, JobResult, Plan, RecordTypes, Submitted } from "./records.ts";
+import type { ArchivePart, Closed, JobResult, Plan, RecordTypes, Submitted } from "./records.ts";
 import type { Store } from "./s3.ts";
 
-type JobRecords = { Submitted: Submitted; Plan: Plan; JobResult: JobResult; Closed: Closed };
+type JobRecords = {
+  Submitted: Submitted;
+  Plan: Plan;
+  JobResult: JobResult;
+  Closed: Closed;
+  ArchivePart: ArchivePart;
+};
 type Kind = keyof RecordTypes;
 type Schema<T> = z.ZodObject<{ [Field in keyof T]-?: z.ZodType<T[Field]> }>;
 

@@ -1,20 +1,13 @@
 // The table of API routes, which `app.ts` serves and `openapi.ts` describes.
 
 import { z } from "zod";
-import type { Accounts, Caller } from "./accounts.ts";
-import type { JobActions } from "./actions.ts";
 import { ApiError } from "./api-error.ts";
-import type { AuditedRequest } from "./audit.ts";
 import { restrictCluster } from "./cluster.ts";
-import type { ClusterWatcher } from "./cluster.ts";
 import { isFinished } from "./job-state.ts";
 import type { FileResponse, JobFiles } from "./job-files.ts";
-import type { JobIndex } from "./job-index.ts";
-import type { Quota } from "./quota.ts";
-import { checkLiveRecipe, describeRecipe, findRecipe } from "./recipes.ts";
-import type { CatalogEntry } from "./records.ts";
-import type { Rows } from "./rows.ts";
-import type { Origin } from "./s3.ts";
+import { describeRecipe, findRecipe } from "./recipes.ts";
+import { defineRoute, Empty } from "./route.ts";
+import type { ApiRequest, Route, Services } from "./route.ts";
 import {
   Cluster,
   ClusterHistory,
@@ -23,7 +16,6 @@ import {
   JobPage,
   JobReference,
   Me,
-  NewStream,
   NewToken,
   NewUpload,
   NewWatermark,
@@ -32,78 +24,15 @@ import {
   Recipe,
   RowsPage,
   SharedVideo,
-  StreamList,
-  StreamWithKey,
   Token,
   TokenWithSecret,
   Upload,
   UploadedParts,
   Watermark,
 } from "./schema.ts";
-import type { Streams } from "./streams.ts";
-import type { Tokens } from "./tokens.ts";
+import { defineStreamRoutes } from "./stream-routes.ts";
 import { hideInstances, Trace } from "./traces.ts";
-import type { Uploads } from "./uploads.ts";
-import type { Watermarks } from "./watermarks.ts";
 
-export interface ApiRequest<Body> extends Caller {
-  /** Returns a parameter of the path. */
-  parameter: (name: string) => string;
-  /** Returns a parameter of the query string. */
-  query: (name: string) => string | undefined;
-  /** Counts what the handler keeps while it waits. It throws if the client holds too much. */
-  holdMemory: (bytes: number) => void;
-  body: Body;
-  s3Origin: Origin;
-  audit: AuditedRequest;
-}
-
-export interface Route {
-  method: "GET" | "POST" | "DELETE";
-  path: string;
-  summary: string;
-  body: z.ZodType | undefined;
-  /** The schema of the JSON response, or "file" if `handle` returns a `FileResponse`. */
-  response: z.ZodType | "file";
-  /** Whether the route refuses API tokens, so that only a signed-in person can use it. */
-  requiresSession?: boolean;
-  /** Whether the route works without any sign-in. */
-  isPublic?: boolean;
-  handle: (request: ApiRequest<never>) => Promise<unknown>;
-}
-
-export interface Services {
-  index: JobIndex;
-  uploads: Uploads;
-  actions: JobActions;
-  files: JobFiles;
-  rows: Rows;
-  recipes: () => Promise<CatalogEntry[]>;
-  cluster: ClusterWatcher;
-  accounts: Accounts;
-  quota: Quota;
-  tokens: Tokens;
-  streams: Streams;
-  watermarks: Watermarks;
-}
-
-/** Lets the compiler check `handle` against the schemas of the body and the response. */
-function defineRoute<
-  Body extends z.ZodType = z.ZodUndefined,
-  Result extends z.ZodType | "file" = "file",
->(
-  method: Route["method"],
-  path: string,
-  summary: string,
-  schemas: { body?: Body; response: Result },
-  handle: (
-    request: ApiRequest<z.infer<Body>>,
-  ) => Promise<Result extends z.ZodType ? z.infer<Result> : FileResponse>,
-): Route {
-  return { method, path, summary, body: schemas.body, response: schemas.response, handle };
-}
-
-const Empty = z.object({});
 const NewShare = z.object({ days: z.number().int().min(1).max(365) });
 
 export function createRoutes(services: Services): Route[] {
@@ -197,56 +126,6 @@ function defineTokenRoutes({ tokens }: Services): Route[] {
       },
     ),
   ].map((route) => ({ ...route, requiresSession: true }));
-}
-
-function defineStreamRoutes({ streams, actions, files, recipes }: Services): Route[] {
-  return [
-    defineRoute(
-      "GET",
-      "/api/streams",
-      "Your live streams.",
-      { response: StreamList },
-      ({ owner }) => streams.list(owner),
-    ),
-    defineRoute(
-      "POST",
-      "/api/streams",
-      "Creates a live stream. Each broadcast that is sent to it becomes a job.",
-      { body: NewStream, response: StreamWithKey },
-      async (request) => {
-        const { recipe } = request.body;
-        if (typeof recipe === "string") checkLiveRecipe(await recipes(), recipe);
-        return streams.create(request, request.body);
-      },
-    ),
-    defineRoute(
-      "POST",
-      "/api/streams/:stream/key",
-      "Replaces the key. A broadcast that runs ends, and its recording stays.",
-      { response: StreamWithKey },
-      (request) => streams.replaceKey(request, request.parameter("stream")),
-    ),
-    defineRoute(
-      "DELETE",
-      "/api/streams/:stream",
-      "Deletes a stream. A broadcast that runs ends, and all recordings stay.",
-      { response: Empty },
-      async ({ owner, parameter }) => {
-        await streams.delete(owner, parameter("stream"));
-        return {};
-      },
-    ),
-    defineRoute(
-      "GET",
-      "/api/jobs/:job/live/:file",
-      "HLS of a broadcast. The master playlist is live.m3u8.",
-      { response: "file" },
-      async ({ owner, parameter, s3Origin }) => {
-        const job = await actions.getForLivePlayback(owner, parameter("job"));
-        return files.serveLive(job, parameter("file"), s3Origin);
-      },
-    ),
-  ];
 }
 
 function defineInfoRoutes({ accounts, quota, recipes, cluster }: Services): Route[] {
@@ -410,7 +289,7 @@ function defineJobRoutes({ index, actions, files, rows, accounts }: Services): R
     defineRoute(
       "POST",
       "/api/jobs/:job/retry",
-      "Processes the same file again, as a new job.",
+      "Processes the same file or export again, as a new job, or resumes a job that is `held`.",
       { response: JobReference },
       async ({ owner, parameter }) => ({
         job: await actions.retry(owner, parameter("job")),
@@ -419,7 +298,7 @@ function defineJobRoutes({ index, actions, files, rows, accounts }: Services): R
     defineRoute(
       "DELETE",
       "/api/jobs/:job",
-      "Deletes a finished job: the original, the results and the records.",
+      "Deletes a finished job: the original or the archive, the results and the records.",
       { response: Empty },
       async (request) => {
         const { file } = await actions.delete(request.owner, request.parameter("job"));
@@ -441,11 +320,11 @@ function defineJobRoutes({ index, actions, files, rows, accounts }: Services): R
       "GET",
       "/api/jobs/:job/rows/:file",
       "The rows of a function, also while its broadcast runs. ?after=NEXT continues, and " +
-        "?after=latest begins near the end. In a finished job, ?from_s=T begins shortly before T.",
+        "?after=latest begins near the end. ?from_s=T begins shortly before T.",
       { response: RowsPage },
       async ({ owner, parameter, query, holdMemory }) => {
         const job = await actions.getForLivePlayback(owner, parameter("job"));
-        const request = { after: query("after") ?? "0", fromS: query("from_s"), holdMemory };
+        const request = { after: query("after"), fromS: query("from_s"), holdMemory };
         return rows.read(job, parameter("file"), request);
       },
     ),

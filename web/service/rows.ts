@@ -1,10 +1,15 @@
-// Reads a job's rows from any position on, while its broadcast runs or afterwards. The final file
-// is the concatenation of one object for each segment, so a position in it is also one in those
-// objects. `pipeline/store/src/jobs/rows.rs` reads them in the same way.
+// Reads a job's rows from any position on, while its broadcast runs or afterwards. A broadcast's
+// rows are first stored by segment, then by part, and for a recording as one file. Each is the
+// concatenation of the former, so a byte position is valid in all of them.
+// `pipeline/store/src/jobs/rows.rs` reads them in the same way.
 
 import { ApiError } from "./api-error.ts";
+import type { Archive, Parts } from "./archive.ts";
+import { hasEnded } from "./broadcast.ts";
+import type { JobIndex } from "./job-index.ts";
 import { isFinished } from "./job-state.ts";
 import { keys } from "./records.ts";
+import type { ArchivePart, ArchivePosition } from "./records.ts";
 import type { Store } from "./s3.ts";
 import { Row } from "./schema.ts";
 import type { Job, RowsPage } from "./schema.ts";
@@ -37,37 +42,58 @@ interface FoundRow {
 }
 
 export interface RowsRequest {
-  /** A cursor, or `latest`. */
-  after: string;
-  fromS: string | undefined;
+  /** A cursor, or `latest`. Without it, the oldest rows come first. */
+  after: string | undefined;
+  fromS?: string | undefined;
+  /** Without a cursor, a broadcast's rows begin shortly before this time. */
+  sinceUnixMs?: number;
   holdMemory: (bytes: number) => void;
+}
+
+/** One of the `rows` outputs of a broadcast. */
+interface BroadcastRows {
+  job: Job;
+  name: string;
+  archive: Archive;
+  /** Returns the position in these rows at which a part begins or ends. */
+  locate: (boundary: ArchivePosition) => number;
 }
 
 /** The caller must already have checked that the user may see the job. */
 export class Rows {
   readonly #store: Store;
+  readonly #index: JobIndex;
+  readonly #parts: Parts;
   readonly #bucket: string;
 
-  constructor(store: Store, resultsBucket: string) {
+  constructor(store: Store, index: JobIndex, parts: Parts, resultsBucket: string) {
     this.#store = store;
+    this.#index = index;
+    this.#parts = parts;
     this.#bucket = resultsBucket;
   }
 
   async read(job: Job, name: string, request: RowsRequest): Promise<RowsPage> {
-    const cursor = request.after === "latest" ? "latest" : parseCursor(request.after);
+    const { after, sinceUnixMs } = request;
     const fromS = request.fromS === undefined ? undefined : parseTime(request.fromS);
+    let cursor = after === "latest" ? after : parseCursor(after ?? "0");
 
     const output = job.outputs.find((output) => output.name === name && output.kind === "rows");
+    const broadcast = this.#findBroadcastRows(job, name);
+    const isSearching = output ? !after && sinceUnixMs : !after || fromS !== undefined;
+    if (broadcast && isSearching) {
+      cursor = { position: await this.#searchArchive(broadcast, fromS, sinceUnixMs) };
+    }
+
     if (output) {
       const key = keys.output(job.job, name);
       const position = await this.#findPosition(key, output.bytes, cursor, fromS);
       return this.#readFile(key, output.bytes, position);
     }
 
-    const pending = { rows: [], next: request.after, is_complete: false };
-    if (job.live?.rows?.names.includes(name)) {
-      return (await this.#readBroadcast(job, name, cursor, request)) ?? pending;
-    }
+    const next = after ?? (cursor === "latest" ? cursor : String(cursor.position));
+    const pending = { rows: [], next, is_complete: false };
+    if (broadcast) return (await this.#readBroadcast(broadcast, cursor, request)) ?? pending;
 
     // An upload has its rows only at its end, and a broadcast needs a plan to have any.
     const isPending = job.is_broadcast ? job.state === "uploaded" : !isFinished(job);
@@ -78,6 +104,25 @@ export class Rows {
       ? "This video has ended without a result, so it has no rows."
       : "This video has no such rows. Use the name of an output of the kind `rows`.";
     throw new ApiError(404, "rows-unknown", message);
+  }
+
+  #findBroadcastRows(job: Job, name: string): BroadcastRows | undefined {
+    const index = (job.live?.rows?.names ?? job.archive?.rows ?? []).indexOf(name);
+    const locate = (boundary: ArchivePosition) => boundary.bytes[index] ?? 0;
+    if (index < 0) return undefined;
+    return { job, name, locate, archive: this.#index.cachedArchive(job.job, "rows") };
+  }
+
+  /** Returns the position of a row shortly before a time, or of the oldest that has not expired. */
+  async #searchArchive(rows: BroadcastRows, timeS = 0, unixMs = 0): Promise<number> {
+    const { archive, locate } = rows;
+    const isBefore = (end: ArchivePosition) => end.time_s < timeS || end.unix_ms < unixMs;
+    const part = await this.#parts.find(archive, isBefore);
+    if (!part) return locate(archive.end);
+
+    const start = locate(part.start);
+    const bytes = locate(part.end) - start;
+    return timeS ? start + (await this.#searchByTime(getPartKey(rows, part), bytes, timeS)) : start;
   }
 
   async #findPosition(
@@ -131,12 +176,43 @@ export class Rows {
 
   /** Returns undefined if the client has to ask again with the same cursor. */
   async #readBroadcast(
-    job: Job,
-    name: string,
+    rows: BroadcastRows,
+    cursor: Cursor | "latest",
+    request: RowsRequest,
+  ): Promise<RowsPage | undefined> {
+    const { job, archive, locate } = rows;
+    const archivedBytes = locate(archive.end);
+    if (cursor !== "latest" && cursor.position < archivedBytes) {
+      return this.#readPart(rows, cursor.position);
+    }
+
+    if (job.live) return this.#readSegments(rows, cursor, request);
+    if (cursor !== "latest" && cursor.position > archivedBytes && job.state === "done") {
+      refuseCursor();
+    }
+    return { rows: [], next: String(archivedBytes), is_complete: true };
+  }
+
+  async #readPart(rows: BroadcastRows, position: number): Promise<RowsPage> {
+    const { archive, locate } = rows;
+    const part = await this.#parts.find(archive, (end) => locate(end) <= position);
+    if (!part || locate(part.start) > position) {
+      throw new ApiError(410, "rows-expired", "These rows have expired. Ask without ?after.");
+    }
+
+    const start = locate(part.start);
+    const bytes = locate(part.end) - start;
+    const page = await this.#readFile(getPartKey(rows, part), bytes, position - start);
+    return { rows: page.rows, next: String(start + Number(page.next)), is_complete: false };
+  }
+
+  async #readSegments(
+    rows: BroadcastRows,
     cursor: Cursor | "latest",
     { after, holdMemory }: RowsRequest,
   ): Promise<RowsPage | undefined> {
-    const start = await this.#findSegment(job, name, cursor);
+    const { job, name } = rows;
+    const start = await this.#findSegment(rows, cursor);
     if (!start) return undefined;
 
     let { position, segment } = start;
@@ -158,10 +234,15 @@ export class Rows {
     }
 
     const next = formatCursor({ position, segment });
-    if (next === after) return undefined;
+    // The last segment has no rows. Its job may take long to end, during which the stream's next
+    // broadcast can have rows.
+    const window = this.#index.cachedLiveWindow(job.job);
+    const lastNumber = window && hasEnded(window) ? window.first + window.segments.length - 1 : NaN;
+    const is_complete = segment.number >= lastNumber;
+    if (next === after && !is_complete) return undefined;
     // Once the job is closed and its files are deleted, a late attempt could write other rows.
     if (!(await this.#store.head(this.#bucket, keys.open(job.job)))) return undefined;
-    return { rows: parseRows(Buffer.concat(parts)), next, is_complete: false };
+    return { rows: parseRows(Buffer.concat(parts)), next, is_complete };
   }
 
   /**
@@ -169,29 +250,46 @@ export class Rows {
    * which also happens when the job has just been closed and they are being deleted.
    */
   async #findSegment(
-    job: Job,
-    name: string,
+    { job, name, archive, locate }: BroadcastRows,
     cursor: Cursor | "latest",
   ): Promise<Required<Cursor> | undefined> {
-    if (cursor !== "latest" && cursor.segment) return { ...cursor, segment: cursor.segment };
+    const unarchived = { number: archive.end.segment, start: locate(archive.end) };
+    if (cursor !== "latest" && cursor.segment && cursor.segment.number >= unarchived.number) {
+      return { ...cursor, segment: cursor.segment };
+    }
 
     const prefix = keys.live_rows(job.job, name, "");
     const objects = await this.#store.list(this.#bucket, prefix);
-    const sizes = new Map(objects.map(({ key, bytes }) => [key.slice(prefix.length), bytes]));
-
-    const starts = [0];
-    for (let number = 0; sizes.has(String(number)); number++) {
-      starts.push(starts[number]! + sizes.get(String(number))!);
-    }
+    const sizes = new Map(
+      objects.map(({ key, bytes }) => [Number(key.slice(prefix.length)), bytes]),
+    );
+    const segments = placeSegments(sizes, unarchived);
     if (cursor === "latest") {
-      const number = Math.max(0, starts.length - 1 - LATEST_SEGMENTS);
-      return { position: starts[number]!, segment: { number, start: starts[number]! } };
+      const segment = segments.at(-1 - LATEST_SEGMENTS) ?? segments[0]!;
+      return { position: segment.start, segment };
     }
 
-    if (cursor.position > starts.at(-1)!) return undefined;
-    const number = starts.findLastIndex((start) => start <= cursor.position);
-    return { position: cursor.position, segment: { number, start: starts[number]! } };
+    if (cursor.position > segments.at(-1)!.start) return undefined;
+    const segment = segments.findLast(({ start }) => start <= cursor.position)!;
+    return { position: cursor.position, segment };
   }
+}
+
+function getPartKey({ job, name }: BroadcastRows, part: ArchivePart): string {
+  return keys.archived_rows(job.job, `${part.stem}.${name}`);
+}
+
+/** Lists the consecutive segments around a known one, and the first that does not exist yet. */
+function placeSegments(sizes: Map<number, number>, known: Segment): Segment[] {
+  const segments = [known];
+  for (let first = known; sizes.has(first.number - 1); first = segments[0]!) {
+    const number = first.number - 1;
+    segments.unshift({ number, start: first.start - sizes.get(number)! });
+  }
+  for (let last = known; sizes.has(last.number); last = segments.at(-1)!) {
+    segments.push({ number: last.number + 1, start: last.start + sizes.get(last.number)! });
+  }
+  return segments;
 }
 
 function parseTime(text: string): number {

@@ -21,6 +21,9 @@ import {
 import { defaultProvider } from "@aws-sdk/credential-provider-node";
 import { getSignedUrl } from "@aws-sdk/s3-request-presigner";
 
+/** S3 lists or deletes at most so many objects in one request. */
+const PAGE_KEYS = 1000;
+
 export interface ListedObject {
   key: string;
   etag: string;
@@ -142,7 +145,7 @@ export class Store {
         new ListObjectsV2Command({
           Bucket: bucket,
           Prefix: prefix,
-          MaxKeys: Math.min(remaining, 1000),
+          MaxKeys: Math.min(remaining, PAGE_KEYS),
           ...(token ? { ContinuationToken: token } : { StartAfter: after }),
         }),
       );
@@ -292,9 +295,19 @@ export class Store {
     );
   }
 
+  /** Deletes one page at a time, because an archive can have millions of objects. */
+  async deleteAll(bucket: string, prefix: string, exceptions: string[] = []): Promise<void> {
+    const page: string[] = [];
+    for await (const { key } of this.scan(bucket, prefix, {})) {
+      if (!exceptions.includes(key)) page.push(key);
+      if (page.length === PAGE_KEYS) await this.delete(bucket, page.splice(0));
+    }
+    await this.delete(bucket, page);
+  }
+
   async delete(bucket: string, keys: string[]): Promise<void> {
-    for (let offset = 0; offset < keys.length; offset += 1000) {
-      const Objects = keys.slice(offset, offset + 1000).map((Key) => ({ Key }));
+    for (let offset = 0; offset < keys.length; offset += PAGE_KEYS) {
+      const Objects = keys.slice(offset, offset + PAGE_KEYS).map((Key) => ({ Key }));
       const response = await this.#client.send(
         new DeleteObjectsCommand({ Bucket: bucket, Delete: { Objects, Quiet: true } }),
       );

@@ -2,7 +2,7 @@
 
 import { z } from "zod";
 import { schemas } from "./record-store.ts";
-import { MAX_STREAM_NAME_CHARACTERS } from "./records.ts";
+import { LAST_UNIX_MS, MAX_STREAM_NAME_CHARACTERS } from "./records.ts";
 import { POSITIONS } from "./watermark-positions.ts";
 
 const unixMs = z.number().int().describe("Unix time in milliseconds");
@@ -103,6 +103,14 @@ export const Job = z.object({
     .describe("set for the broadcast of a live stream until it is over"),
   is_audio_only: z.boolean().describe("its result has audio but no video"),
   is_broadcast: z.boolean().describe("it comes from a live stream, and has no original"),
+  stream: z.string().nullable().describe("the id of the stream of a broadcast or an export"),
+  archive: z
+    .object({
+      end_unix_ms: unixMs.describe("/api/streams/STREAM has its video up to this time"),
+      rows: z.array(z.string()).describe("the names of its rows"),
+    })
+    .nullable()
+    .describe("set once a broadcast has archived something"),
   failed_attempts: z
     .array(
       z.object({
@@ -114,7 +122,7 @@ export const Job = z.object({
     .describe("the newest ones, oldest first. A job that is done can have some too"),
   cancel_requested: z.boolean(),
   reason_code: z
-    .enum(["no_worker", "failing", "queued", "slow", "unplanned", "unclosed", "bug"])
+    .enum(["no_worker", "failing", "queued", "slow", "unplanned", "unclosed", "held", "bug"])
     .nullable()
     .describe("why the job makes no progress, as a code for scripts"),
   reason: z
@@ -166,7 +174,7 @@ export const RowsPage = z.object({
 
 export const Me = z.object({
   user: z.string(),
-  used_bytes: z.number().describe("bytes of the user's originals and unfinished uploads"),
+  used_bytes: z.number().describe("bytes of the user's originals, results, archives and uploads"),
   unfinished_uploads: z.number().int(),
   has_password: z.boolean().describe("false: the user signs in only through the OpenID provider"),
   quota_bytes: z.number().nullable().describe("null: no limit"),
@@ -220,8 +228,15 @@ export const StreamList = z.object({
 export const StreamWithKey = z.object({
   id: z.string(),
   name: z.string(),
+  keep_s: Stream.shape.keep_s,
+  keep_rows_s: Stream.shape.keep_rows_s,
   rtmp: z.string().describe("the RTMP or RTMPS URL with the secret key, which is shown only now"),
   srt: z.string().describe("the SRT URL with the secret passphrase, which is shown only now"),
+});
+
+export const NewExport = z.object({
+  from_unix_ms: unixMs.min(0).max(LAST_UNIX_MS),
+  to_unix_ms: unixMs.min(0).max(LAST_UNIX_MS),
 });
 
 export const JobPage = z.object({

@@ -60,6 +60,11 @@ export class Streams {
     return [Stream.parse({ ...stream, id, notice: notice ?? null })];
   }
 
+  /** Returns undefined if the stream is deleted. */
+  async readName(owner: string, id: string): Promise<string | undefined> {
+    return (await this.#records.read("Stream", keys.stream(owner, id)))?.name;
+  }
+
   async create({ owner, grant }: Caller, options: StreamOptions): Promise<StreamWithKey> {
     const { streams: limit } = (await this.#settings.read()).limits;
     const id = randomBytes(STREAM_ID_DIGITS / 2).toString("hex");
@@ -80,12 +85,12 @@ export class Streams {
   async replaceKey({ owner, grant }: Caller, id: string): Promise<StreamWithKey> {
     const key = keys.stream(owner, id);
     const stream = isStreamId(id) && (await this.#records.read("Stream", key, refuseDamaged));
-    if (!stream) refuseUnknown();
+    if (!stream) refuseUnknownStream();
     return this.#saveWithNewKey(owner, id, { ...stream, grant });
   }
 
   async delete(owner: string, id: string): Promise<void> {
-    if (!(await this.#listIds(owner)).includes(id)) refuseUnknown();
+    if (!(await this.#listIds(owner)).includes(id)) refuseUnknownStream();
     await this.#records.delete([keys.stream(owner, id), keys.notice(owner, id)]);
   }
 
@@ -103,7 +108,10 @@ export class Streams {
     const passphrase = randomBytes(KEY_BYTES).toString("hex");
     const record = { ...stream, key_sha256: sha256(key), srt_passphrase: passphrase };
     await this.#records.write("Stream", keys.stream(owner, id), record);
-    return { id, name: stream.name, ...formatUrls(ingest, `${owner}/${id}`, key, passphrase) };
+
+    const { name, keep_s, keep_rows_s } = stream;
+    const urls = formatUrls(ingest, `${owner}/${id}`, key, passphrase);
+    return { id, name, keep_s, keep_rows_s, ...urls };
   }
 
   async #listIds(owner: string): Promise<string[]> {
@@ -113,6 +121,6 @@ export class Streams {
 
 const createProblem = (text: string) => ({ text, is_problem: true, unix_ms: Date.now() });
 
-function refuseUnknown(): never {
+export function refuseUnknownStream(): never {
   throw new ApiError(404, "stream-unknown", "This stream does not exist. Perhaps it was deleted.");
 }

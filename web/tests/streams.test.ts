@@ -105,7 +105,7 @@ test("the id of a broadcast is that of pipeline/jobs, and covers its owner", asy
 
 test("live playlists have the segments and renditions that the driver lists", async () => {
   const job = await submitBroadcast(3);
-  const input = { stream: TALK.stream, renditions: 2 };
+  const input = { stream: TALK.stream, renditions: 2, part_s: 60 };
   await write(keys.plan(job), { job, owner: "anna", input, spec: {}, outputs: [] });
   const variant = (number: number) => `#EXT-X-STREAM-INF:BANDWIDTH=1\nlive-v${number}.m3u8\n`;
   await harness.put(

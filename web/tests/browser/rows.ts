@@ -15,7 +15,7 @@ import {
   readPosition,
 } from "../support/browser.ts";
 import { buildCatalog } from "../support/catalog.ts";
-import { formatRows, ROWS_NAME, submitBroadcast } from "../support/fake-broadcast.ts";
+import { formatRows, ROWS_NAME, STREAM, submitBroadcast } from "../support/fake-broadcast.ts";
 import { submitVideo } from "../support/fake-pipeline.ts";
 import { defaultFixture, mp4Fixture, previewFiles } from "../support/fixtures.ts";
 import type { Fixture } from "../support/fixtures.ts";
@@ -52,6 +52,13 @@ async function pausePlayer(card: Locator): Promise<void> {
     video.evaluate((video: HTMLVideoElement) => video.played.length),
   );
   await video.evaluate((video: HTMLVideoElement) => video.pause());
+}
+
+/** Returns the position from which a video has begun to play. */
+async function waitForPlayedStart(video: Locator): Promise<number> {
+  const readPlayed = ({ played }: HTMLVideoElement) => played.length > 0 && [played.start(0)];
+  const [startS] = await waitUntil("it plays", () => video.evaluate(readPlayed));
+  return startS!;
 }
 
 async function waitForLabels(card: Locator, labels: string[]): Promise<void> {
@@ -110,7 +117,7 @@ test("a broadcast lists its latest rows with their lag and gaps, and draws them"
   assert.equal((await readPosition(card)).toFixed(1), "4.2");
   assert.deepEqual(await findAccessibilityViolations(page), []);
   await card.getByRole("button", { name: "0:01 fox" }).click();
-  await page.getByText("The live video no longer has this moment.").waitFor();
+  await card.getByText("The stream's archive has no video from this time.").waitFor();
 
   const many = Array.from({ length: 60 }, (_, index) => ({ time_s: 20, label: `bird ${index}` }));
   await broadcast.addRows(2, formatRows(many));
@@ -126,23 +133,70 @@ test("a broadcast lists its latest rows with their lag and gaps, and draws them"
   await card.getByText("No new rows. No valid row begins at this position.").waitFor();
 });
 
-test("a click says so if the live playlist has moved past the row", async () => {
-  const broadcast = await submitBroadcast(harness, "Porch", "paul");
+test("a click on a row that the live playlist has passed plays the archive", async () => {
+  const startUnixMs = Date.now();
+  const broadcast = await submitBroadcast(harness, "Porch", "paul", startUnixMs);
   await broadcast.plan();
   await broadcast.storeVideo(0);
-  await broadcast.addRows(0, formatRows([{ time_s: 1, ...CAT }]));
+  const rows = formatRows([{ time_s: 1, unix_ms: startUnixMs + 1000, ...CAT }]);
+  await broadcast.addRows(0, rows);
   await broadcast.report(0, 2);
   const page = await openAppAs("paul");
   const card = findCard(page, "Porch");
   await pausePlayer(card);
 
+  await broadcast.pack(2, rows);
   await broadcast.storeVideo(2);
   await broadcast.report(2, 30);
-  const notice = page.getByText("The live video no longer has this moment.");
+  const archive = card.getByLabel(/^Archive, /);
   await waitUntil("the player has the new playlist", async () => {
     await card.getByRole("button", { name: "0:01 cat" }).click();
-    return notice.isVisible();
+    return archive.isVisible();
   });
+  assert.equal((await waitForPlayedStart(archive)).toFixed(1), "1.0");
+});
+
+test("a person picks a time of a stream, watches it and its rows, and exports it", async () => {
+  const startUnixMs = new Date("2026-03-01T12:00:00").getTime();
+  const page = await newPage(browser);
+  const cookie = await harness.createUser("tara");
+  const put = (key: string, value: object) =>
+    harness.put(buckets.cluster, key, JSON.stringify(value));
+  const secrets = {
+    key_sha256: "0".repeat(64),
+    srt_passphrase: "0".repeat(32),
+    grant: { epoch: 0 },
+  };
+  await put(keys.stream("tara", STREAM), {
+    ...secrets,
+    name: "Gate",
+    created_unix_ms: 1,
+    keep_s: 7 * 86400,
+  });
+  await put(keys.notice("tara", STREAM), { text: "It has ended.", is_problem: false, unix_ms: 1 });
+
+  const broadcast = await submitBroadcast(harness, "Monday", "tara", startUnixMs);
+  await broadcast.plan();
+  await broadcast.pack(5, formatRows([{ time_s: 1, unix_ms: startUnixMs + 1000, ...CAT }]));
+  await broadcast.pack(5, formatRows([{ time_s: 15, unix_ms: startUnixMs + 15_000, ...DOG }]));
+  await broadcast.close();
+
+  await openSignedIn(page, harness.url, cookie);
+  const card = page.locator("article[data-stream]");
+  await card.getByText("Its video is deleted after 7 days.").waitFor();
+  await card.getByText("Archive", { exact: true }).click();
+  await card.getByLabel("Time to watch").fill("2026-03-01T12:00:08");
+  await card.getByRole("button", { name: "Watch" }).click();
+  assert.equal((await waitForPlayedStart(card.getByLabel(/^Archive, .*00:08/))).toFixed(1), "0.0");
+  assert.deepEqual(await findAccessibilityViolations(page), []);
+
+  const rows = card.getByRole("list", { name: `Archived rows of ${ROWS_NAME}` });
+  await rows.getByRole("button", { name: "12:00:15 dog" }).click();
+  assert.equal(await rows.getByRole("listitem").count(), 1);
+  assert.equal((await waitForPlayedStart(card.getByLabel(/^Archive, .*00:15/))).toFixed(1), "1.0");
+
+  await card.getByRole("button", { name: /^Export/ }).click();
+  await page.getByRole("heading", { name: /^Export of Gate, 2026-/ }).waitFor();
 });
 
 test("a click on a file's row seeks, and its box stays on the frame at any size", async () => {
