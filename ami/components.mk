@@ -56,10 +56,9 @@ $C/spark-roles $C/zookeeper-roles:
 
 # Each of these jars lists a service's class path in its manifest. A class-data archive is valid
 # only for one order of jars, and Java expands `lib/*` in an order that depends on the file system.
-# The most used jars lead, because Java searches over 300 of them in turn for each class. Spark's
-# own come before the other added ones, because it fails with the AWS SDK's netty and slf4j.
+# The most used jars lead, because Java searches over 300 of them in turn for each class.
 $C/java/%.jar: LIBRARIES = ../$*/lib/*.jar
-$C/java/spark.jar: LIBRARIES = ../spark/jars/{kafka-,s3-,regions-,sdk-,hadoop-}*.jar \
+$C/java/spark.jar: LIBRARIES = ../spark/jars/kafka-*.jar \
 	../spark/home/jars/{scala-,log4j-,janino-,spark-,hadoop-,jackson-,netty-,zookeeper-,}*.jar \
 	../spark/jars/*.jar
 $C/java/spark.jar: CONTENTS = -C $C/spark-roles .
