@@ -23,6 +23,8 @@ from results import Figure
 CLIP_S = 300
 # Each stream is measured for this long.
 DURATION_S = 90
+# The delays of the first seconds include the start of the function's process.
+START_UP_S = 10
 RATE = 25
 KEYFRAME_S = 2
 OPTIONS = ("--instances", "processes", "--workers", "2", "--instance-type", "t3.medium")

@@ -88,11 +88,21 @@ class Region:
             function = Path(scratch, name)
             function.mkdir()
             (function / "function.py").write_text(code)
-            recipe = Path(scratch, f"{name}.yaml")
-            recipe.write_text(json.dumps({"summary": name, "outputs": [output]}))
+            subprocess.check_output([*self.vpctl, "functions", "add", function, "--replace"])
+        self.add_recipe(name, {"outputs": [output]})
 
-            for kind, path in [("functions", function), ("recipes", recipe)]:
-                subprocess.check_output([*self.vpctl, kind, "add", path, "--replace"])
+    def add_recipe(self, name: str, fields: dict[str, Any]) -> None:
+        with tempfile.TemporaryDirectory() as scratch:
+            recipe = Path(scratch, f"{name}.yaml")
+            recipe.write_text(json.dumps({"summary": name, **fields}))
+            subprocess.check_output([*self.vpctl, "recipes", "add", recipe, "--replace"])
+
+    def set_limits(self, **limits: float) -> None:
+        """Replaces the web app's settings with these limits for users."""
+        with tempfile.TemporaryDirectory() as scratch:
+            settings = Path(scratch, "settings.json")
+            settings.write_text(json.dumps({"limits": limits}))
+            subprocess.check_output([*self.vpctl, "web-settings", settings])
 
     def submit(self, video: Path) -> str:
         (submission,) = self.json("submit", str(video))

@@ -1,6 +1,7 @@
 """Looks for leaks in a driver that runs for hours, with a broadcast and a clip every 20 s."""
 
 import contextlib
+import os
 import statistics
 import subprocess
 import sys
@@ -27,7 +28,7 @@ class Sample(NamedTuple):
     python_mib: int
     jvm_mib: int
     threads: int
-    checkpoint_objects: int
+    intermediate_objects: int
 
 
 def find_driver(region: Region) -> dict[str, Path]:
@@ -51,12 +52,12 @@ def take_sample(region: Region, driver: dict[str, Path]) -> Sample:
     if not driver["python"].exists():
         sys.exit("bench: the driver has ended; see build/bench/logs/driver-1.log")
 
-    checkpoints = (region.results / "driver/checkpoints").rglob("*")
+    directories = os.walk(region.results / "work")
     return Sample(
         python_mib=read_status(driver["python"], "VmRSS") // 1024,
         jvm_mib=read_status(driver["java"], "VmRSS") // 1024,
         threads=read_status(driver["python"], "Threads") + read_status(driver["java"], "Threads"),
-        checkpoint_objects=sum(path.is_file() for path in checkpoints),
+        intermediate_objects=sum(len(files) for _, _, files in directories),
     )
 
 
@@ -91,7 +92,7 @@ def broadcast(region: Region, clip: Path) -> Iterator[str]:
 
 def report(periods: list[list[Sample]]) -> bool:
     """Prints each period's medians, and returns whether all of them have levelled off."""
-    table("the driver until", "Python, MiB", "JVM, MiB", "threads", "checkpoint objects")
+    table("the driver until", "Python, MiB", "JVM, MiB", "threads", "intermediate objects")
     medians = []
     for number, samples in enumerate(periods, 1):
         medians.append([statistics.median_high(values) for values in zip(*samples, strict=True)])

@@ -81,6 +81,8 @@ SIX_FAULTS = (
 # With two workers, a healthy one must take over the tasks of the faulty one. The fourth core node
 # gives the drain a target. This seed deals the drain first, and delays nothing else.
 NEMESIS = f"tests/nemesis/run --seed 69 --faults 6 --only {SIX_FAULTS} --workers 2 --nodes 4"
+STREAM_FAULTS = "worker_terminated,driver_killed,broker_killed,live_killed"
+NEMESIS_STREAM = f"tests/nemesis/run --seed 1 --faults 4 --only {STREAM_FAULTS} --parts 100"
 THREE_CELLS = "driver_lacks_s3,kafka_disk_hangs,only_worker_is_slow"
 MATRIX = "tests/nemesis/run --matrix"
 # The run must fail, and because of the bug.
@@ -116,6 +118,7 @@ SLOW = [
     Suite("web-slow", node(*WEB_SLOW)),
     Suite("backups", pytest(AWS_BACKUPS, MOTO)),
     Suite("nemesis", NEMESIS, alone=True),
+    Suite("nemesis-stream", NEMESIS_STREAM, alone=True),
     Suite("cells", f"{MATRIX} --only {THREE_CELLS}", alone=True, needs=ROOT),
 ]
 SHORT_SCENARIOS = alone(

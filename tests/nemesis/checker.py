@@ -107,6 +107,19 @@ def check_stream(name: str, connections: list[range], recordings: list[Recording
         yield f"{subject} lacks {len(missing)} frames {place}, but reports {reported}."
 
 
+def check_export(export: Recording, recordings: list[Recording]) -> Iterator[str]:
+    """An export of a whole stream has the frames of its recordings, and reports their losses."""
+    subject = f"The export {export.job}"
+    frames = [frame for recording in recordings for frame in recording.frames]
+    if export.state != "done":
+        yield f"{subject} is {export.state}: {export.reason}"
+    elif export.frames != frames:
+        counts = f"{len(export.frames)} and {len(frames)}"
+        yield f"{subject} and the recordings differ in their {counts} frames."
+    elif BLACK in frames and not export.reason:
+        yield f"{subject} has black frames, but reports no loss."
+
+
 @dataclass(frozen=True)
 class Rows:
     """The output of a function that yields one row for each frame of a broadcast."""
@@ -142,12 +155,14 @@ def check_rows(recording: Recording, rows: Rows) -> Iterator[str]:
     # A gap stands for at most one segment, and `sum_up_function_failures` in vp-media counts those.
     gaps = sum("vp_gap" in row for row in parsed)
     reported_gaps = _sum_reported(r"`vp_gap` in (\d+) of", [recording])
-    missing = len(recording.frames) - (len(parsed) - gaps)
+    # The recording fills its timeline with repeated or black frames, which no function sees.
+    frame_count = len(set(recording.frames) - {BLACK})
+    missing = frame_count - (len(parsed) - gaps)
     if gaps > reported_gaps:
         yield f"{subject} have {gaps} gaps, but the job reports {reported_gaps}."
-    if not 0 <= missing <= gaps * MAX_SEGMENT_FRAMES:
+    if not -recording.frames.count(BLACK) <= missing <= gaps * MAX_SEGMENT_FRAMES:
         counts = f"{len(parsed) - gaps} rows and {gaps} gaps"
-        yield f"{subject} are {counts} for {len(recording.frames)} frames."
+        yield f"{subject} are {counts} for {frame_count} frames."
 
 
 @dataclass(frozen=True)

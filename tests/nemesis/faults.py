@@ -345,6 +345,9 @@ def partition_two_nodes(target: Target, dice: Random) -> Iterator[Condition]:
 # These take only seconds, so a run has more of them.
 BRIEF_FAULTS: dict[str, Fault] = {
     "role_killed": partial(kill, of_role("")),
+    "driver_killed": partial(kill, of_role("driver")),
+    "broker_killed": partial(kill, of_role("kafka")),
+    "live_killed": partial(kill, of_role("live")),
     "zookeeper_leader_killed": partial(kill, of_role("zookeeper", "leader")),
     "agent_killed": partial(kill, only(is_agent, of_node)),
     "vp_workers_killed": partial(kill, only(is_vp_worker, of_role("spark-worker"))),

@@ -2,8 +2,10 @@
 
 import contextlib
 import os
+import re
 import subprocess
 import tempfile
+from collections import defaultdict
 
 from region import Region
 from target import REQUEST_LIMIT_S
@@ -16,6 +18,7 @@ import random
 def rows(frame):
     yield {"number": random.random()}
 """
+ROW = re.compile(rb'(.*), "vp_cursor": "((\w+)-\d+)"}\n')
 
 
 def add_recipe(region: Region) -> None:
@@ -23,16 +26,24 @@ def add_recipe(region: Region) -> None:
 
 
 class Follower:
-    """Appends the rows of a job to a file, whose size is its cursor."""
+    """Appends the rows of a stream to a file, whose last row has its cursor."""
 
-    def __init__(self, region: Region, job: str) -> None:
-        self.command = [*region.vpctl, "jobs", "rows", job, "--follow"]
+    def __init__(self, region: Region, stream: str) -> None:
+        self.command = [*region.vpctl, "streams", "rows", stream]
         self.file = tempfile.TemporaryFile("a+b")
-        self.process = self._start()
+        self.process = self._start("--follow")
 
-    def _start(self) -> subprocess.Popen[bytes]:
-        cursor = os.fstat(self.file.fileno()).st_size
-        command = [*self.command, "--after", str(cursor)]
+    def _read(self) -> bytes:
+        return os.pread(self.file.fileno(), os.fstat(self.file.fileno()).st_size, 0)
+
+    def _start(self, *options: str) -> subprocess.Popen[bytes]:
+        command = [*self.command, *options]
+        # The previous process may have died in the middle of a row.
+        whole_rows, newline, partial_row = self._read().rpartition(b"\n")
+        if partial_row:
+            self.file.truncate(len(whole_rows + newline))
+        if last_row := ROW.fullmatch(whole_rows.rpartition(b"\n")[2] + newline):
+            command += ["--after", last_row[2].decode()]
         return subprocess.Popen(command, stdout=self.file, stderr=subprocess.DEVNULL)
 
     def kill(self) -> None:
@@ -40,22 +51,23 @@ class Follower:
         self.process.wait()
 
     def restart(self) -> None:
-        """Kills it and resumes, unless it has reached the end of the rows."""
         self.kill()
-        if self.process.returncode != 0:
-            self.process = self._start()
+        self.process = self._start("--follow")
 
     def has_rows_since(self, unix_s: float) -> bool:
         status = os.fstat(self.file.fileno())
         return status.st_size > 0 and status.st_mtime > unix_s
 
-    def finish(self) -> tuple[int, bytes]:
-        """Lets it read to the end. Returns its exit code, and all that it has ever written."""
-        self.restart()
+    def finish(self) -> tuple[int, dict[str, bytes]]:
+        """Reads to the end. Returns the exit code, and each job's rows without their cursors."""
+        self.kill()
+        self.process = self._start()
         with contextlib.suppress(subprocess.TimeoutExpired):
             self.process.wait(REQUEST_LIMIT_S)
         self.kill()
 
+        rows: dict[str, list[bytes]] = defaultdict(list)
         with self.file:
-            self.file.seek(0)
-            return self.process.returncode, self.file.read()
+            for fields, _, job in ROW.findall(self._read()):
+                rows[job.decode()].append(fields + b"}\n")
+        return self.process.returncode, {job: b"".join(lines) for job, lines in rows.items()}

@@ -55,6 +55,7 @@ def parse() -> argparse.Namespace:
     add("--instances", choices=["processes", "machines"], default="processes")
     add("--nodes", type=int, default=3, help="of core; with 4, a drain can move a quorum's member")
     add("--workers", default="1..2", metavar="MIN[..MAX]", help="default: %(default)s")
+    add("--parts", type=int, default=0, help="keep one stream, for at least so many short parts")
     add("--state", type=Path, help="damage the running region with this state directory instead")
     add("--patch", type=Path, help="plant a bug in the region's copy of the driver or the roles")
     add("--bench", action="store_true", help="measure the cost of single gray faults instead")
@@ -147,7 +148,7 @@ def run_on_one_region(options: argparse.Namespace, output: Path) -> list[str]:
 
         deck = build_deck(options.only, target.has_machines)
         steps = plan_steps(options.seed, deck, options.overlap)
-        nemesis = Nemesis(target, steps, options.faults, required=options.only or [])
+        nemesis = Nemesis(target, steps, options.faults, options.only or [], options.parts)
         violations = nemesis.run()
         report(nemesis, violations, output / "report.json")
         return violations

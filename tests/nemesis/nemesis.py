@@ -1,6 +1,7 @@
 """One run: injects faults while the load runs, and then has everything checked."""
 
 import contextlib
+import math
 import time
 from collections.abc import Iterator
 from random import Random
@@ -26,6 +27,9 @@ BATCH_EVERY_S = 90
 # Then a new broadcast begins, so that recordings are assembled during faults too, and so that a
 # loss which one job reports cannot excuse much else.
 BROADCAST_S = 180
+# Short parts make faults hit the boundaries of the archive.
+PART_S = 10
+SHORTEST_PART_S = 2
 # This only ends a run that is stuck. It is no limit on speed.
 HEALING_LIMIT_S = 420
 # A resize replaces up to this many nodes in turn, each of which may boot and end slowly.
@@ -40,18 +44,23 @@ class Stuck(Exception):
 
 class Nemesis:
     def __init__(
-        self, target: Target, steps: Iterator[Step], count: int, required: list[str]
+        self, target: Target, steps: Iterator[Step], count: int, required: list[str], parts: int = 0
     ) -> None:
-        """The `required` kinds must not always miss."""
+        """The `required` kinds must not always miss.
+
+        With `parts`, one stream meets all faults, and goes on until it has crossed so many parts.
+        """
         self.target = target
         self.steps = steps
         self.count = count
         self.required = required
+        self.parts = parts
         self.quorums = Quorums(target)
         self.files = Files(target)
         self.has_live = bool(target.list_slots("live"))
         if self.has_live:
             add_recipe(target.region)
+            target.region.set_limits(part_s=SHORTEST_PART_S if parts else PART_S)
         self.streams: list[Stream] = []
         self.episodes: list[Episode] = []
         self.injected = 0
@@ -104,7 +113,7 @@ class Nemesis:
             load.enter_context(repeat(self.files.upload_unless_busy, UPLOAD_EVERY_S))
             load.enter_context(repeat(self.files.start_batch_unless_busy, BATCH_EVERY_S))
             while self.injected < self.count:
-                is_broadcast_over = after(BROADCAST_S)
+                is_broadcast_over = after(math.inf if self.parts else BROADCAST_S)
                 with self._broadcast(load):
                     while self.injected < self.count and not is_broadcast_over():
                         self._run_episode()
@@ -124,6 +133,8 @@ class Nemesis:
             self._wait("a new broadcast plays", lambda: stream.has_played_since(0))
             self._wait("its follower gets rows", lambda: stream.has_rows_since(0))
             yield
+            if self.parts:
+                self._wait("it has enough parts", lambda: stream.count_parts() > self.parts)
 
     def _run_episode(self) -> None:
         began = time.time()

@@ -1,4 +1,4 @@
-"""Publishes numbered frames to a live stream, and collects its recordings and rows."""
+"""Publishes numbered frames to a live stream, and collects its recordings, rows and export."""
 
 import contextlib
 import math
@@ -8,19 +8,21 @@ import time
 import uuid
 from collections.abc import Iterator
 
-from checker import FRAME_RATE, Recording, Rows, check_rows, check_stream
+from checker import FRAME_RATE, Recording, Rows, check_export, check_rows, check_stream
 from clips import KEYFRAME_INTERVAL, find_clip, read_frame_numbers
 from common import note
 from followers import RECIPE_NAME, Follower
 from inputs import FFMPEG
 from processes import repeat
 from region import ROWS_FILE
-from target import REQUEST_LIMIT_S, Target
+from target import REQUEST_LIMIT_S, Target, wait_until
 
 # A publisher gives up a connection that has taken no data for this long.
 STALL_LIMIT_US = 15_000_000
 # This is no multiple of a segment's duration, so followers die in all phases of a segment.
 FOLLOWER_LIFE_S = 6.7
+# An export may have to wait until a worker has booted.
+EXPORT_LIMIT_S = 300
 
 
 class Connection:
@@ -61,7 +63,7 @@ class Stream:
         self.id: str = created["id"]
         self.url: str = created["rtmp"]
         self.sent: list[range] = []
-        self.followers: dict[str, Follower] = {}
+        self.created_at = time.time()
 
     @contextlib.contextmanager
     def publish(self) -> Iterator[None]:
@@ -84,31 +86,32 @@ class Stream:
 
     @contextlib.contextmanager
     def follow(self) -> Iterator[None]:
-        """Follows the rows of each of the stream's jobs, also after the broadcast has ended."""
+        """Follows the stream's rows, also after the broadcast has ended."""
+        self.follower = Follower(self.region, self.id)
         try:
-            with repeat(self._restart_followers, FOLLOWER_LIFE_S):
+            with repeat(self.follower.restart, FOLLOWER_LIFE_S):
                 yield
         finally:
-            for follower in self.followers.values():
-                follower.kill()
-
-    def _restart_followers(self) -> None:
-        for follower in self.followers.values():
-            follower.restart()
-        for job in self._list_jobs("open"):
-            if job not in self.followers:
-                self.followers[job] = Follower(self.region, job)
+            self.follower.kill()
 
     def has_rows_since(self, unix_s: float) -> bool:
-        """Whether the follower of a running broadcast has got rows since then."""
-        followers = [self.followers.get(job) for job in self._list_jobs("open")]
-        return any(follower and follower.has_rows_since(unix_s) for follower in followers)
+        return self.follower.has_rows_since(unix_s)
+
+    def count_parts(self) -> int:
+        archives = (
+            self.region.record(job, "result").get("archive") for job in self._list_jobs("jobs")
+        )
+        return sum(archive["video"]["part"] for archive in archives if archive)
 
     def _list_jobs(self, prefix: str) -> list[str]:
-        """Lists the stream's jobs under `jobs` or `open`, oldest first."""
+        """Lists the stream's broadcasts under `jobs` or `open`, oldest first."""
         paths = self.region.results.glob(f"{prefix}/*")
         records = [self.region.record(path.name, "submitted") for path in paths]
-        own = [record for record in records if record.get("stream") == self.id]
+        own = [
+            record
+            for record in records
+            if record.get("stream") == self.id and "export" not in record
+        ]
         own.sort(key=lambda record: record["submitted_unix_ms"])
         return [record["job"] for record in own]
 
@@ -139,12 +142,11 @@ class Stream:
         frames = read_frame_numbers(video) if video.exists() else []
         return Recording(job, closed.get("state", "open"), closed.get("reason") or "", frames)
 
-    def _read_rows(self, job: str) -> Rows:
-        # A job can be so short that no follower has seen it open.
-        follower = self.followers.get(job) or Follower(self.region, job)
-        exit_code, followed = follower.finish()
-        path = self.region.results / "results" / job / ROWS_FILE
-        return Rows(path.read_bytes() if path.exists() else b"", followed, exit_code)
+    def _export(self) -> Recording:
+        age_s = math.ceil(time.time() - self.created_at)
+        job = self.region.json("streams", "export", self.id, "--from", f"{age_s}s")["job"]
+        wait_until(lambda: bool(self.region.record(job, "closed")), EXPORT_LIMIT_S)
+        return self._read_recording(job)
 
     def check(self) -> Iterator[str]:
         recordings = [self._read_recording(job) for job in self._list_jobs("jobs")]
@@ -153,6 +155,13 @@ class Stream:
             note(f"the recording {recording.job} has {counts} frames. {recording.reason}")
         yield from check_stream(self.name, self.sent, recordings)
 
+        note(f"the stream has crossed {self.count_parts() - 1} boundaries between parts")
+        yield from check_export(self._export(), recordings)
+
+        exit_code, followed = self.follower.finish()
         for recording in recordings:
+            path = self.region.results / "results" / recording.job / ROWS_FILE
+            published = path.read_bytes() if path.exists() else b""
             if recording.state == "done":
-                yield from check_rows(recording, self._read_rows(recording.job))
+                rows = Rows(published, followed.get(recording.job, b""), exit_code)
+                yield from check_rows(recording, rows)

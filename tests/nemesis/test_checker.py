@@ -15,6 +15,7 @@ from checker import (
     Rows,
     Stop,
     check_batch,
+    check_export,
     check_file,
     check_leaks,
     check_rows,
@@ -220,3 +221,19 @@ def test_each_required_kind_finds_a_victim(
     required: list[str], struck: set[str], expected: str | None
 ) -> None:
     assert_verdict(check_victims(required, {"b"}, struck), expected)
+
+
+@pytest.mark.parametrize(
+    ("state", "frames", "expected"),
+    [
+        ("done", [1, 2, 5], None),
+        ("done", [1, 2, 2, 5], "differ"),
+        ("done", [1, 5], "differ"),
+        ("failed", [], "is failed"),
+    ],
+)
+def test_an_export_has_the_frames_of_all_recordings(
+    state: str, frames: list[int], expected: str | None
+) -> None:
+    recordings = [Recording("a", "done", "", [1, 2]), Recording("b", "done", "", [5])]
+    assert_verdict(check_export(Recording("c", state, "", frames), recordings), expected)
