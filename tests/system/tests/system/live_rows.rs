@@ -30,6 +30,10 @@ outputs:
 const FRAME_RATE: f64 = 25.0;
 /// The follower must get this many new rows after each failure. They are three segments' worth.
 const PROGRESS_ROWS: usize = 150;
+/// The number that a frame shows starts again after so many frames.
+const COUNTER_PERIOD: usize = 101;
+/// x264 sends a frame before up to three B-frames that precede it, so a cut can leave those out.
+const MAX_REORDERED_FRAMES: usize = 3;
 
 /// The row of a gap has other fields, so it cannot be read as this.
 #[derive(Debug, Deserialize)]
@@ -96,20 +100,25 @@ fn add_recipe(region: &Region) -> anyhow::Result<()> {
     region.must_succeed(&["recipes", "add", &recipe.to_string_lossy()])
 }
 
-/// Expects one row for each frame, in order, with a wall-clock time since `started_unix_ms`.
-fn check_rows(lines: &[u8], frames: usize, started_unix_ms: u64) -> anyhow::Result<()> {
+/// Expects one row for each frame that was sent, with a wall-clock time since `started_unix_ms`.
+/// `frames` has the numbers that they show.
+fn check_rows(lines: &[u8], frames: &[i32], started_unix_ms: u64) -> anyhow::Result<()> {
     let lines: Vec<&str> = str::from_utf8(lines)?.lines().collect();
     let period_unix_ms = started_unix_ms..unix_ms();
 
+    ensure!(lines.len() == frames.len(), "{} frames have {} rows", frames.len(), lines.len());
+
     let mut previous_number = None;
-    for (frame, line) in lines.iter().enumerate() {
+    for (index, line) in lines.iter().enumerate() {
         let row: Row = serde_json::from_str(line).with_context(|| format!("in {line}"))?;
-        ensure!((row.time_s * FRAME_RATE).round() == frame as f64, "frame {frame} has {row:?}");
+        let position = (row.time_s * FRAME_RATE).round() as usize;
+        let is_at_cut = index + MAX_REORDERED_FRAMES >= lines.len();
+        ensure!(position == index || is_at_cut, "row {index} of {} is {row:?}", lines.len());
+        ensure!((position % COUNTER_PERIOD) as i32 == frames[index], "{row:?} has another frame");
         ensure!(period_unix_ms.contains(&row.unix_ms), "{row:?} is not in {period_unix_ms:?}");
         ensure!(previous_number != Some(row.number), "{row:?} is not random");
         previous_number = Some(row.number);
     }
-    ensure!(lines.len() == frames, "{frames} frames have {} rows", lines.len());
     Ok(())
 }
 
@@ -150,7 +159,9 @@ fn followed_rows_equal_the_file_after_a_killed_worker_driver_and_follower() -> a
         region.must_succeed(&["streams", "delete", stream.name])?;
         let followed = follower.finish()?;
 
-        let frames = read_recording(region, &job)?.iter().map(Vec::len).sum();
+        // The recording repeats a frame in the place of one that was not sent.
+        let mut frames = read_recording(region, &job)?.concat();
+        frames.dedup();
         let key = keys::output(&job, "numbers.jsonl");
         let (published, _) =
             region.block_on(region.store().get(&region.bucket("results"), &key))?;
@@ -160,7 +171,7 @@ fn followed_rows_equal_the_file_after_a_killed_worker_driver_and_follower() -> a
             followed.len(),
             published.len()
         );
-        check_rows(&followed, frames, started_unix_ms)?;
+        check_rows(&followed, &frames, started_unix_ms)?;
 
         region.must_succeed(&["recipes", "remove", "dice"])?;
         region.must_succeed(&["functions", "remove", "dice"])?;
