@@ -27,7 +27,7 @@ use vp_common::with_causes;
 use crate::Session;
 
 /// The most that S3 lists in one answer.
-const PAGE_KEYS: usize = 1000;
+pub const PAGE_KEYS: usize = 1000;
 
 /// Why an operation on an object failed: one variant for each reaction of the caller. `place` is
 /// `BUCKET/KEY`, and `reason` the answer of the store or the error of the network.

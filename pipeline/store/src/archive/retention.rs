@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use vp_aws::s3::PAGE_KEYS;
 use vp_jobs::archive::{ArchivePart, ArchivePosition, Retention, Series, parse_part};
 use vp_jobs::records::JobResult;
 use vp_jobs::{JobId, Plan, keys};
@@ -13,8 +14,6 @@ use crate::web::quota::ArchiveUsage;
 use crate::{ClusterStore, Error, Store, jobs, web};
 
 const DAY_S: u64 = 24 * 3600;
-/// S3 lists at most so many keys at once.
-const PAGE_KEYS: usize = 1000;
 
 /// What is known about the archive of one broadcast.
 #[derive(Clone, Copy, Default)]
@@ -29,6 +28,9 @@ pub struct Keeper {
     store: Store,
     web: ClusterStore,
     transcoder: Transcoder,
+    /// The keys of all broadcasts' markers, as they were last listed.
+    markers: Vec<String>,
+    rounds_since_listing: usize,
     surveys: BTreeMap<JobId, Survey>,
     /// The usage that was last written, by owner.
     usage_bytes: BTreeMap<String, u64>,
@@ -48,6 +50,8 @@ impl Keeper {
             store,
             web,
             transcoder,
+            markers: Vec::new(),
+            rounds_since_listing: 0,
             surveys: BTreeMap::new(),
             usage_bytes: BTreeMap::new(),
             has_listed_usage: false,
@@ -59,13 +63,13 @@ impl Keeper {
     /// # Errors
     /// S3 has failed. The other broadcasts have been dealt with all the same.
     pub async fn run_round(&mut self, now_unix_ms: u64) -> Result<u64, Error> {
-        let markers = self.store.objects.list(&self.store.results, keys::STREAMS).await?;
+        let is_listed = self.list_markers_if_due().await?;
         let mut usage_bytes: BTreeMap<String, u64> = BTreeMap::new();
         let mut surveys = BTreeMap::new();
         let mut result = Ok(());
-        for marker in markers {
-            let owner = keys::owner(&marker.key[keys::STREAMS.len()..]);
-            let Some(job) = keys::parse_marker(&marker.key) else { continue };
+        for marker in &self.markers {
+            let owner = keys::owner(&marker[keys::STREAMS.len()..]);
+            let Some(job) = keys::parse_marker(marker) else { continue };
 
             let mut survey = self.surveys.get(&job).copied().unwrap_or_default();
             if survey.due_unix_ms <= now_unix_ms {
@@ -81,14 +85,29 @@ impl Keeper {
 
         self.write_usage(usage_bytes).await?;
         let due_times = self.surveys.values().map(|survey| survey.due_unix_ms);
-        result.map(|()| due_times.min().unwrap_or(u64::MAX))
+        // A broadcast may have begun since the last listing.
+        let due_unix_ms = if is_listed { due_times.min().unwrap_or(u64::MAX) } else { 0 };
+        result.map(|()| due_unix_ms)
+    }
+
+    /// Lists one page for each round on average, so that old broadcasts cost no more requests.
+    async fn list_markers_if_due(&mut self) -> Result<bool, Error> {
+        self.rounds_since_listing += 1;
+        if self.rounds_since_listing * PAGE_KEYS < self.markers.len() {
+            return Ok(false);
+        }
+
+        let markers = self.store.objects.list(&self.store.results, keys::STREAMS).await?;
+        self.markers = markers.into_iter().map(|marker| marker.key).collect();
+        self.rounds_since_listing = 0;
+        Ok(true)
     }
 
     async fn write_usage(&mut self, mut usage_bytes: BTreeMap<String, u64>) -> Result<(), Error> {
         if !self.has_listed_usage {
             // An owner may have deleted their last archive while no keeper ran.
-            let prefix = web::keys::archive_usage("").replace(".json", "");
-            for record in self.web.objects.list(&self.web.bucket, &prefix).await? {
+            let prefix = web::keys::ARCHIVE_USAGE;
+            for record in self.web.objects.list(&self.web.bucket, prefix).await? {
                 let owner = record.key[prefix.len()..].trim_end_matches(".json");
                 self.usage_bytes.insert(owner.to_owned(), u64::MAX);
             }

@@ -29,6 +29,7 @@ pub const PREFIX: &str = "web/";
 pub const USERS: &str = "web/users/";
 pub const IDENTITIES: &str = "web/identities/";
 pub const STREAMS: &str = "web/streams/";
+pub const ARCHIVE_USAGE: &str = "web/usage/archives/";
 pub const SETTINGS: &str = "web/settings.json";
 pub const LIVE_INGEST: &str = "web/live-ingest.json";
 pub const OUTBOX: &str = "web/outbox.json";
