@@ -203,7 +203,7 @@ spec:
         for (from, to, message) in [
             ("lease_ms: 4000", "lease_ms: 1999", "allowed are 2000 to 60000"),
             ("lease_ms: 4000", "lease_ms: 60001", "allowed are 2000 to 60000"),
-            ("lease_ms: 4000", "lease_ms: soon", "line 9, column 11"),
+            ("lease_ms: 4000", "lease_ms: 4s", "line 9, column 11: 4s is not a whole number"),
             ("lease_ms: 4000", "leese_ms: 4000", "lease_ms"),
             ("{id: 2,", "{id: 1,", "different ids"),
             ("{id: 1,", "{id: 0,", "different ids"),

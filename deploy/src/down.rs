@@ -176,6 +176,9 @@ impl Deployment {
         let result_keys = open_jobs.iter().map(keys::result).collect();
         self.repeat_events("ResultEvents", &store.results, result_keys).await?;
         self.repeat_events("UploadEvents", &store.uploads, upload_keys).await?;
+        // An import has a reference in the place of an upload. One that is missing is ignored.
+        let reference_keys = open_jobs.iter().map(keys::reference).collect();
+        self.repeat_events("UploadEvents", &store.results, reference_keys).await?;
         Ok(uploads.damaged)
     }
 

@@ -78,7 +78,7 @@ def publish(region: Region, clip: Path, recipes: list[str], keep_s: int) -> Iter
         for recipe in recipes:
             options = ["--recipe", recipe, "--keep", f"{keep_s}s"]
             stream = region.json("streams", "create", "camera", *options)
-            stack.callback(region.run, "streams", "delete", stream["id"])
+            stack.callback(region.run, "streams", "delete", "--yes", stream["id"])
 
             source = ["-re", "-stream_loop", "-1", "-i", str(clip)]
             command = [*inputs.FFMPEG, *source, "-c", "copy", "-f", "flv", stream["rtmp"]]

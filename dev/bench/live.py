@@ -126,7 +126,7 @@ def follow_video(region: Region, name: str) -> list[float]:
         delays_s = watch_playlist(read_playlist, begun)
         publisher.wait()
 
-    region.run("streams", "delete", name)
+    region.run("streams", "delete", "--yes", name)
     region.finish(job)
     return delays_s
 
@@ -149,7 +149,7 @@ def follow_rows(region: Region) -> list[float]:
     if len(delays_s) < frames:
         sys.exit(f"bench: the follower has only {len(delays_s)} of {frames} rows")
 
-    region.run("streams", "delete", "light")
+    region.run("streams", "delete", "--yes", "light")
     region.finish(job)
     return delays_s
 

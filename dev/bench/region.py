@@ -24,7 +24,7 @@ ROWS_FILE = "rows.jsonl"
 class Region:
     def __init__(self, clone: Path, name: str, state: Path) -> None:
         self.state = state
-        self.vpctl = [str(clone / "bin/vpctl"), "--region-name", name, "--state", str(state)]
+        self.vpctl = [str(clone / "bin/vpctl"), "--region-name", name, "--state-dir", str(state)]
 
     def run(self, *words: str) -> str:
         """Runs vpctl. Ignores its exit code, which also reports whether the cluster is healthy."""
@@ -132,7 +132,7 @@ class Region:
         """Cancels a job if it runs, and deletes it."""
         self.run("jobs", "cancel", job)
         until(f"job {job} is closed", lambda: self.record(job, "closed"), 180)
-        self.run("jobs", "delete", job)
+        self.run("jobs", "delete", "--yes", job)
 
 
 @contextlib.contextmanager

@@ -87,7 +87,7 @@ def broadcast(region: Region, clip: Path) -> Iterator[str]:
                 sys.exit("bench: the broadcast has ended early; see build/bench/logs/")
         finally:
             publisher.kill()
-    region.run("streams", "delete", "soak")
+    region.run("streams", "delete", "--yes", "soak")
 
 
 def report(periods: list[list[Sample]]) -> bool:

@@ -34,6 +34,9 @@ build/python-lint: $(TOOL_PINS)/lint/requirements.txt | build/uv
 build/python-tests: pipeline/driver/requirements-test.txt | build/uv
 	$(begin); $(venv); $(finish)
 
+build/python-clients: web/tests/requirements.txt | build/uv
+	$(begin); $(venv); $(finish)
+
 build/python-bench: dev/bench/requirements.txt | build/uv
 	$(begin); $(venv); $(finish)
 

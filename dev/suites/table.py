@@ -67,7 +67,7 @@ def alone(*suites: Suite) -> list[Suite]:
 
 WEB_FILES = {path.name.removesuffix(".test.ts") for path in Path("web/tests").glob("*.test.ts")}
 WEB_SLOW = ["cost", "pages", "playback", "players-slow"]
-WEB_OF_SCENARIOS = ["live", "region", "rolling-update", "upload"]
+WEB_OF_SCENARIOS = ["application", "live", "region", "rolling-update", "upload"]
 WEB_OTHERS = sorted(WEB_FILES - {"browser", "deadlines", "units", *WEB_SLOW, *WEB_OF_SCENARIOS})
 DRIVER_REGION = "pipeline/driver/tests/test_end_to_end.py"
 AWS_BACKUPS = "dev/localcloud/aws/tests/test_backups.py"

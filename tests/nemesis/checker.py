@@ -154,7 +154,7 @@ def check_rows(recording: Recording, rows: Rows) -> Iterator[str]:
 
     # A gap stands for at most one segment, and `sum_up_function_failures` in vp-media counts those.
     gaps = sum("vp_gap" in row for row in parsed)
-    reported_gaps = _sum_reported(r"`vp_gap` in (\d+) of", [recording])
+    reported_gaps = _sum_reported(r"vp_gap in (\d+) of", [recording])
     # The recording fills its timeline with repeated or black frames, which no function sees.
     frame_count = len(set(recording.frames) - {BLACK})
     missing = frame_count - (len(parsed) - gaps)

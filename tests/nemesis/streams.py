@@ -74,7 +74,7 @@ class Stream:
                 yield
         finally:
             self.sent.append(self.connection.close())
-            self.region.run("streams", "delete", self.name)
+            self.region.run("streams", "delete", "--yes", self.name)
 
     def _reconnect_if_broken(self) -> None:
         if self.connection.is_open():

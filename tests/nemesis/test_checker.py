@@ -74,7 +74,7 @@ SECOND = range(101, 201)
 RECONNECTED = "The publisher reconnected 1 time. The time in between is left out."
 EMPTY = "The video or audio of 1 segment was lost or could not be decoded, and is left empty."
 DROPPED = "The recording lacks 5 frames whose keyframe is missing."
-GAP_REPORT = "A function got no frames. The rows have a `vp_gap` in 1 of 15 segments."
+GAP_REPORT = "A function got no frames. The rows have a vp_gap in 1 of 15 segments."
 
 
 @pytest.mark.parametrize(

@@ -149,3 +149,47 @@ def test_a_link_is_refused():
     Path(".env").write_text("secret")
     Path("function/model").symlink_to("../.env")
     assert "function/model is a link" in pack("").stderr
+
+
+FINDABLE_IMPORTS = """
+from __future__ import annotations
+import os.path, numpy, small_helper, own, tools.paint
+from typing import TYPE_CHECKING
+open("has-run", "w")
+try:
+    import optional
+except ImportError:
+    pass
+if TYPE_CHECKING:
+    import only_for_types
+def plot():
+    import never_called
+"""
+
+
+def test_an_import_that_would_fail_is_refused_without_running_any_code():
+    def pack_with(name: str, code: str) -> subprocess.CompletedProcess[str]:
+        files = {
+            "function.py": FINDABLE_IMPORTS,
+            "export.py": "import torch",
+            "own.py": "import function",
+            "tools/paint.py": "from . import brush",
+            "tools/brush.py": "",
+        }
+        Path("function/tools").mkdir(exist_ok=True)
+        for path, text in (files | {name: code}).items():
+            Path("function", path).write_text(text)
+        return pack("numpy==1\nsmall_helper==1")
+
+    read_archives(pack_with("function.py", FINDABLE_IMPORTS))
+    read_archives(pack_with("own.py", "import sys\nsys.path.append('vendor')\nimport vendored"))
+    assert not Path("has-run").exists()
+
+    for name, code in [
+        ("function.py", "\nimport cv2"),
+        ("function.py", "def rows(frame):\n    import cv2.data"),
+        ("tools/brush.py", "\nfrom cv2 import blur"),
+    ]:
+        result = pack_with(name, code)
+        assert result.returncode == 1
+        assert f"{name}:2: the workers would not find cv2; add opencv-python" in result.stderr

@@ -54,7 +54,7 @@ impl Context {
 
     /// Whether an option names a local region. Then environment variables are ignored.
     fn region_is_named(&self) -> bool {
-        self.flags.region_name.is_some() || self.flags.state.is_some()
+        self.flags.region_name.is_some() || self.flags.state_dir.is_some()
     }
 
     /// Whether the environment variables are those of the local region. Then its record is used

@@ -20,6 +20,7 @@ mod view;
 use std::process::ExitCode;
 
 use clap::FromArgMatches;
+use clap::error::{ContextKind, ContextValue};
 
 use crate::arguments::Arguments;
 pub use crate::arguments::command;
@@ -34,7 +35,8 @@ pub async fn run() -> ExitCode {
         .and_then(|matches| Ok((Arguments::from_arg_matches(&matches)?, matches)));
     let (arguments, matches) = match parsed {
         Ok(parsed) => parsed,
-        Err(error) => {
+        Err(mut error) => {
+            explain_format_flag(&mut error);
             // clap writes help and version to standard output. Everything else is wrong usage.
             let code = if error.use_stderr() { EXIT_USAGE } else { 0 };
             return match error.print() {
@@ -52,6 +54,16 @@ pub async fn run() -> ExitCode {
             screen.print_error(&failure);
             ExitCode::from(failure.exit_code())
         }
+    }
+}
+
+/// Other programs take a directory after `-o`.
+fn explain_format_flag(error: &mut clap::Error) {
+    let argument = error.get(ContextKind::InvalidArg).map(ToString::to_string);
+    if argument.is_some_and(|argument| argument.starts_with("--format")) {
+        let tip = "-o is the format of what vpctl prints; \
+                   `submit --wait` and `jobs fetch` download into --output DIR";
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
     }
 }
 

@@ -312,6 +312,14 @@ pub async fn confirm(screen: &Screen, question: &str, word: &str) -> Result<(), 
     }
 }
 
+/// Asks only in a terminal, so that a script needs no `--yes`.
+pub async fn confirm_deletion(screen: &Screen, question: &str, yes: bool) -> Result<(), Failure> {
+    if yes || !std::io::stdin().is_terminal() {
+        return Ok(());
+    }
+    confirm(screen, question, "yes").await
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -337,14 +345,14 @@ mod tests {
             certificate: Some("ada".into()),
             coordinators: vec!["db1:7400".to_owned()],
             region_name: Some("demo".to_owned()),
-            state: Some("/a b/it's".into()),
+            state_dir: Some("/a b/it's".into()),
         };
         let screen = Screen { context_flags: context.format_flags(), ..Screen::plain() };
         let text = screen.add_context_flags("the job goes on: `vpctl jobs show 1`, vpctl: no");
         assert_eq!(
             text,
             "the job goes on: `vpctl --coordinators db1:7400 --certificate ada --region-name demo \
-             --state '/a b/it'\\''s' jobs show 1`, vpctl: no"
+             --state-dir '/a b/it'\\''s' jobs show 1`, vpctl: no"
         );
         assert_eq!(Screen::plain().add_context_flags("`vpctl plan`"), "`vpctl plan`");
     }

@@ -19,7 +19,7 @@ async fn a_stream_is_created_only_with_a_recipe_that_can_run_live() {
         run(store.vpctl().args(["streams", "--owner", "ada"]).args(arguments), code, errors)
     };
 
-    let reason = "hls cannot run live, because poster.jpg is of the kind `poster`";
+    let reason = "hls cannot run live, because poster.jpg is of the kind poster";
     streams(&["create", "door", "--recipe", "hls"], 64, &[reason]);
     streams(&["create", "door", "--recipe", "nothing"], 64, &["no recipe \"nothing\"", "own"]);
     let url = streams(&["create", "door", "--recipe", "own"], 0, &[]);

@@ -42,7 +42,8 @@ fn wrong_usage_ends_with_64_and_names_what_is_wrong() {
         ("statsu", "statsu"),
         ("submit", "FILE"),
         ("status -o xml", "xml"),
-        ("explain kafka --coordinators 127.0.0.1:1", "ROLE-INDEX"),
+        ("submit a.mp4 -o out/", "--output DIR"),
+        ("status --state failed", "--state"),
         ("status --coordinators http://127.0.0.1", "HOST:PORT"),
         ("submit a.mp4 --output out", "--wait"),
         ("drill i-1 --role kafka", "--role"),
@@ -165,9 +166,9 @@ fn dev_down_removes_only_the_region_that_is_named() {
 
     let foreign: &str = &format!("{letters} is not a region's directory");
     for (options, code, error) in [
-        (format!("--state {letters}"), 1, foreign),
-        (format!("--state {letters} --region-name dev"), 1, foreign),
-        (format!("--state {link}"), 64, "is a link to"),
+        (format!("--state-dir {letters}"), 1, foreign),
+        (format!("--state-dir {letters} --region-name dev"), 1, foreign),
+        (format!("--state-dir {link}"), 64, "is a link to"),
         ("--region-name demo".to_owned(), 0, ""),
     ] {
         let mut down = vpctl(&format!("{options} dev down"));
@@ -195,7 +196,7 @@ fn without_landlock_a_region_needs_the_opt_in_and_never_serves_other_computers()
         (&["--instances=machines"], "1", "machines always need it"),
     ] {
         let mut up = vp_testkit::deny_landlock(env!("CARGO_BIN_EXE_vpctl"));
-        up.arg("--state").arg(&state).args(["dev", "up"]).args(options);
+        up.arg("--state-dir").arg(&state).args(["dev", "up"]).args(options);
         run(up.env("VP_ALLOW_NO_LANDLOCK", opt_in), 1, &[error]);
         assert!(!state.exists(), "the region was started");
     }

@@ -35,7 +35,10 @@ async fn a_removed_user_keeps_the_name_and_tokens_end_with_the_password() {
     let live_ingest = json!({"rtmp": "rtmp://host:1935", "srt": "srt://host:8890"});
     store.objects.write_once("cluster", "web/live-ingest.json", &live_ingest).await.unwrap();
     streams(&["create", "talk"], 0, &[]);
-    user(&["add", "ada"], 0, &[]);
+    user(&["add", "ada"], 1, &["exists already", "vpctl user password ada"]);
+    assert_eq!(tokens().await.len(), 1);
+    user(&["password", "adda"], 1, &["does not exist"]);
+    user(&["password", "ada"], 0, &["share links and stream keys"]);
     assert!(streams(&["list"], 0, &[]).contains("Replace the key"));
     streams(&["replace-key", "talk"], 0, &[]);
     assert!(!streams(&["list"], 0, &[]).contains("Replace the key"));
@@ -53,7 +56,7 @@ async fn a_removed_user_keeps_the_name_and_tokens_end_with_the_password() {
     assert_eq!((&record["keep_days"], &record["epoch"]), (&json!(7), &json!(2)));
     let listed: Value = serde_json::from_str(&user(&["list"], 0, &[])).unwrap();
     assert_eq!(listed, json!([{"user": "ada", "admin": false, "removed": true}]));
-    for command in ["add", "token"] {
+    for command in ["add", "password", "token"] {
         user(&[command, "ada"], 1, &["vpctl user restore ada"]);
     }
     streams(&["create", "talk"], 1, &["vpctl user restore ada"]);
@@ -77,7 +80,7 @@ async fn an_administrator_stays_one_until_demoted() {
 
     for (arguments, is_admin) in [
         (&["add", "ada", "--admin"][..], true),
-        (&["add", "ada"], true),
+        (&["password", "ada"], true),
         (&["set", "ada", "--keep-days", "7"], true),
         (&["set", "ada", "--admin", "false"], false),
         (&["set", "ada", "--admin", "true"], true),
@@ -85,5 +88,32 @@ async fn an_administrator_stays_one_until_demoted() {
         user(arguments);
         let listed: Value = serde_json::from_str(&user(&["list"])).unwrap();
         assert_eq!(listed[0]["admin"], is_admin, "{arguments:?}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn a_new_password_can_keep_the_stream_keys_that_a_token_has_made() {
+    let store = Store::start().await;
+    let vpctl = |arguments: &str| run(store.vpctl().args(arguments.split(' ')), 0, &[]);
+    let tokens = async || store.objects.list("cluster", "web/api-tokens/ada/").await.unwrap();
+    vpctl("user add ada");
+    vpctl("user token ada");
+
+    let token_key = tokens().await.remove(0).key;
+    let stream = json!({
+        "name": "talk", "key_sha256": "", "srt_passphrase": "", "created_unix_ms": 1,
+        "grant": {"epoch": 0, "token": token_key.rsplit('/').next()},
+    });
+    store.objects.write_once("cluster", "web/streams/ada/0123456789ab", &stream).await.unwrap();
+
+    for (option, is_revoked) in
+        [(" --keep-links", false), (" --keep-links", false), ("", true), (" --keep-links", true)]
+    {
+        vpctl(&format!("user password ada{option}"));
+        assert!(tokens().await.is_empty());
+        let streams = vpctl("streams list --owner ada");
+        assert!(streams.contains("talk"), "{streams}");
+        assert_eq!(streams.contains("Replace the key"), is_revoked, "{streams}");
     }
 }

@@ -4,6 +4,7 @@ import { signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
 import type { Job, Me, Token, TokenWithSecret } from "../service/schema.ts";
 import { callApi } from "./api.ts";
+import { ConfirmButton } from "./confirm.tsx";
 import { serverNow } from "./events.ts";
 import { formatBytes, formatCount, formatDate } from "./format.ts";
 import { copyText, describeError, runAction } from "./notices.ts";
@@ -89,9 +90,9 @@ function Tokens() {
     });
   };
 
-  const revokeToken = (token: Token) =>
+  const revokeToken = (token: Token, keepsLinks: boolean) =>
     runInMenu(async () => {
-      await callApi("DELETE", `/api/tokens/${token.id}`);
+      await callApi("DELETE", `/api/tokens/${token.id}${keepsLinks ? "?keep_links=true" : ""}`);
       if (newToken?.id === token.id) setNewToken(undefined);
       await loadTokens();
     });
@@ -110,14 +111,7 @@ function Tokens() {
                   {formatDate(token.expires_unix_ms)}
                 </small>
               </span>
-              <button
-                type="button"
-                class="small"
-                onClick={() => revokeToken(token)}
-                aria-label={`Delete the token ${token.name}`}
-              >
-                Delete
-              </button>
+              <DeleteToken token={token} revoke={revokeToken} />
             </li>
           ))}
         </ul>
@@ -144,10 +138,37 @@ function Tokens() {
       </form>
       <p role="alert">{problem}</p>
       <p>
-        Deleting a token also ends the links and stream keys made with it. Scripts send it as{" "}
-        <code>Authorization: Bearer TOKEN</code>.{" "}
+        Scripts send a token as <code>Authorization: Bearer TOKEN</code>.{" "}
         <a href="/api/openapi.json">Description of the API</a>
       </p>
     </>
+  );
+}
+
+interface DeleteTokenProps {
+  token: Token;
+  revoke: (token: Token, keepsLinks: boolean) => void;
+}
+
+function DeleteToken({ token, revoke }: DeleteTokenProps) {
+  const [keepsLinks, setKeepsLinks] = useState(false);
+  return (
+    <ConfirmButton
+      label="Delete"
+      fullLabel={`Delete the token ${token.name}`}
+      confirmLabel="Delete token"
+      class="small"
+      onConfirm={() => revoke(token, keepsLinks)}
+    >
+      The links and stream keys that were made with it end too.
+      <label class="check">
+        <input
+          type="checkbox"
+          checked={keepsLinks}
+          onChange={({ currentTarget }) => setKeepsLinks(currentTarget.checked)}
+        />
+        Keep them, because the token has not leaked
+      </label>
+    </ConfirmButton>
   );
 }

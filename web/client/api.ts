@@ -58,8 +58,10 @@ export async function callApi<Result>(
   const result: unknown = await response
     .json()
     .catch((error: Error) => (error.name === "SyntaxError" ? {} : rethrow(error)));
+  if (response.ok) return result as Result;
+
+  const error = new ApiError(response.status, result as Partial<ErrorBody>);
   // The late response to a call from before a sign-in must not open the form again.
-  if (response.status === 401 && wasSignedIn) signedOutReason.value ??= (result as ErrorBody).error;
-  if (!response.ok) throw new ApiError(response.status, result as Partial<ErrorBody>);
-  return result as Result;
+  if (response.status === 401 && wasSignedIn) signedOutReason.value ??= error.message;
+  throw error;
 }

@@ -1,117 +1,90 @@
-// The main view: status line, upload area and cards.
+// The web app of a signed-in user: the header, and the page that the address names.
 
-import { computed, signal } from "@preact/signals";
-import { useEffect, useRef } from "preact/hooks";
-import { isFinished } from "../service/job-state.ts";
-import type { Job, Recipe } from "../service/schema.ts";
-import { MAX_UPLOAD_GB } from "../service/upload-limit.ts";
+import { effect } from "@preact/signals";
+import { render } from "preact";
+import { loadMe } from "./account.tsx";
 import { Announcements } from "./announcements.tsx";
-import { callApi, signedOutReason } from "./api.ts";
-import { ClusterHealth, ClusterPanel } from "./cluster.tsx";
-import { checkTrim, editsError, EditsForm, takeEdits } from "./edits.tsx";
-import {
-  cluster,
-  clusterDetails,
-  connection,
-  jobs,
-  loadOlderJobs,
-  nextPageCursor,
-  serverNow,
-} from "./events.ts";
-import { checkFile, pickFiles, readDroppedFiles } from "./file-picker.ts";
-import type { PickedFile } from "./file-picker.ts";
-import { formatCount, formatDayHeading } from "./format.ts";
-import { JobCard } from "./job-card.tsx";
+import { signedOutReason } from "./api.ts";
+import { ClusterHealth, ClusterPage } from "./cluster.tsx";
+import { chooseVideos, loadRecipes, useFileDrop } from "./drop-zone.tsx";
+import { cluster, clusterDetails, connect, connection, jobs, openJobs } from "./events.ts";
+import { keepFocus } from "./focus.ts";
+import { formatCount } from "./format.ts";
+import { LinksPage } from "./links-page.tsx";
 import { isMenuOpen, Menu } from "./menu.tsx";
 import { notices, runAction, showNotices } from "./notices.ts";
-import { NotifyMe } from "./notify.tsx";
-import { watchedJobs } from "./player.tsx";
-import { SignIn, user } from "./session.tsx";
-import { NewStreamButton, Streams } from "./streams.tsx";
-import { UploadCard } from "./upload-card.tsx";
-import { forgetUpload, startUploads, uploads } from "./uploads.ts";
-import { waitForValue } from "./wait-for-value.ts";
+import { retry } from "./retry.ts";
+import { pageTitle, pathname, startRouter } from "./router.tsx";
+import { SignIn, user, waitForSignIn } from "./session.tsx";
+import { StreamPage } from "./stream-page.tsx";
+import { checkForStreams, hasStreams, StreamsPage } from "./streams-page.tsx";
+import { forgetUpload, restoreUploads, uploads } from "./uploads.ts";
+import { VideoPage } from "./video-page.tsx";
+import { VideosPage } from "./videos-page.tsx";
 
-const recipes = signal<Recipe[]>([]);
-const selectedRecipe = signal("");
-const search = signal("");
+export async function startApp(root: HTMLElement): Promise<void> {
+  startRouter();
+  keepFocus(root);
+  effect(updateTitle);
+  effect(forgetSubmittedUploads);
+  // A notice is about what was done on the previous page.
+  pathname.subscribe(() => showNotices());
+  render(<App />, root);
 
-const openJobs = computed(() => [...jobs.value.values()].filter((job) => !isFinished(job)));
-/** A card stays in its place while its video is watched, so that the player continues. */
-const isPinned = (job: Job) => !isFinished(job) || watchedJobs.value.has(job.job);
-const pinnedJobs = computed(() =>
-  [...jobs.value.values()]
-    .filter(isPinned)
-    .sort((a, b) => a.submitted_unix_ms - b.submitted_unix_ms),
-);
-const finishedJobs = computed(() =>
-  [...jobs.value.values()]
-    .filter((job) => !isPinned(job))
-    .sort((a, b) => getEndTime(b) - getEndTime(a)),
-);
-const matchingJobs = computed(() => {
-  const words = search.value.toLowerCase().split(/\s+/);
-  return finishedJobs.value.filter((job) =>
-    words.every((word) => job.file.toLowerCase().includes(word)),
-  );
-});
-
-function getEndTime(job: Job): number {
-  return job.closed_unix_ms ?? job.submitted_unix_ms;
+  const owner = await waitForSignIn();
+  connect();
+  for (const load of [loadRecipes, loadMe, checkForStreams]) void runAction(() => retry(load));
+  void restoreUploads(owner);
 }
 
-async function addFiles(picked: PickedFile[]): Promise<void> {
-  if (picked.length && editsError.value) {
-    return showNotices(`Nothing was uploaded, because an edit is wrong. ${editsError.value}`);
-  }
-  const problems = await Promise.all(picked.map(({ file }) => checkFile(file) ?? checkTrim(file)));
-  const accepted = picked.filter((_, index) => !problems[index]);
-  showNotices(...problems.flatMap((sentence) => sentence ?? []));
-  // Files can be dropped before the service has sent the recipes.
-  if (accepted.length) {
-    await startUploads(accepted, await waitForValue(selectedRecipe), await takeEdits());
-  }
+/** Removes uploads that have become jobs, because each job has its own card. */
+function forgetSubmittedUploads(): void {
+  for (const { id, job } of uploads.value) if (job && jobs.value.has(job)) forgetUpload(id);
 }
 
-export const chooseVideos = (): Promise<void> => runAction(async () => addFiles(await pickFiles()));
-
-export async function loadRecipes(): Promise<void> {
-  recipes.value = await callApi<Recipe[]>("GET", "/api/recipes");
-  const lastUsed = localStorage.getItem("recipe");
-  selectedRecipe.value =
-    recipes.value.find((available) => available.name === lastUsed)?.name ??
-    recipes.value[0]?.name ??
-    "";
+function App() {
+  return signedOutReason.value === undefined ? <SignedIn /> : <SignIn />;
 }
 
-export function App() {
-  // Removes uploads that have become jobs, because each job has its own card.
-  useEffect(() => {
-    for (const { id, job } of uploads.value) if (job && jobs.value.has(job)) forgetUpload(id);
-  });
-
-  useEffect(updateTitle);
-  if (signedOutReason.value !== undefined) return <SignIn />;
-  const isEmpty = connection.value !== "loading" && !jobs.value.size && !uploads.value.length;
-
+function SignedIn() {
+  useFileDrop();
   return (
     <>
       <Header />
-      <div class={clusterDetails.value ? "page wide" : "page"}>
-        <main>
-          <DropZone isLarge={isEmpty} />
-          <EditsForm />
-          <Notices />
-          <InProgress />
-          <Streams recipes={recipes.value} />
-          {isEmpty && <Welcome />}
-          <FinishedJobs />
-        </main>
-        {clusterDetails.value && <ClusterPanel cluster={clusterDetails.value} />}
-      </div>
+      <main class="page">
+        <Notices />
+        {/* A page's requests would be refused before the session has begun. */}
+        {user.value && <Page key={pathname.value} path={pathname.value} />}
+      </main>
       <Announcements />
       <Menu upload={chooseVideos} />
     </>
+  );
+}
+
+function Page({ path }: { path: string }) {
+  const [, section, id] = path.split("/");
+  if (section === "videos" && id) return <VideoPage id={id} />;
+  if (section === "streams") return id ? <StreamPage id={id} /> : <StreamsPage />;
+  if (section === "links") return <LinksPage />;
+  if (section === "cluster") return <ClusterPage />;
+  return <VideosPage />;
+}
+
+function Navigation() {
+  const renderLink = (path: string, label: string) => (
+    <a href={path} aria-current={pathname.value === path ? "page" : undefined}>
+      {label}
+    </a>
+  );
+
+  return (
+    <nav>
+      {renderLink("/", "Videos")}
+      {hasStreams.value && renderLink("/streams", "Streams")}
+      {renderLink("/links", "Links")}
+      {clusterDetails.value && renderLink("/cluster", "Cluster")}
+    </nav>
   );
 }
 
@@ -135,8 +108,9 @@ function Header() {
   };
 
   return (
-    <header class={clusterDetails.value ? "wide" : ""}>
-      <h1>vp</h1>
+    <header>
+      <b class="logo">vp</b>
+      <Navigation />
       <p role="status">{text[connection.value]}</p>
       {user.value && (
         <button type="button" onClick={() => (isMenuOpen.value = true)} aria-haspopup="dialog">
@@ -144,85 +118,6 @@ function Header() {
         </button>
       )}
     </header>
-  );
-}
-
-/** Uploads files that are dropped anywhere. The signal is true while some are being dragged. */
-function useFileDrop() {
-  const isDragging = useRef(signal(false)).current;
-  useEffect(() => {
-    const listeners = new AbortController();
-    let leaveTimer: ReturnType<typeof setTimeout>;
-    const hasFiles = (event: DragEvent) => event.dataTransfer?.types.includes("Files");
-
-    const onDragOver = (event: DragEvent) => {
-      if (!hasFiles(event)) return;
-      event.preventDefault();
-      isDragging.value = true;
-      clearTimeout(leaveTimer);
-      // The event repeats while the files are above the window. No other event reliably reports
-      // that they left.
-      leaveTimer = setTimeout(() => (isDragging.value = false), 200);
-    };
-
-    const onDrop = (event: DragEvent) => {
-      if (!event.dataTransfer || !hasFiles(event)) return;
-      event.preventDefault();
-      isDragging.value = false;
-      const files = readDroppedFiles(event.dataTransfer);
-      void runAction(async () => {
-        const picked = await files;
-        if (picked.length) {
-          await addFiles(picked);
-        } else {
-          showNotices(
-            "No videos were found in what you dropped. " +
-              "If it was a folder, open it and choose the videos in it.",
-          );
-        }
-      });
-    };
-
-    addEventListener("dragover", onDragOver, { signal: listeners.signal });
-    addEventListener("drop", onDrop, { signal: listeners.signal });
-    return () => listeners.abort();
-  }, []);
-  return isDragging;
-}
-
-function DropZone({ isLarge }: { isLarge: boolean }) {
-  const isDragging = useFileDrop();
-  return (
-    <section
-      class={`drop ${isDragging.value ? "dragging" : ""} ${isLarge ? "large" : ""}`}
-      aria-label="Upload"
-    >
-      <div>
-        <b>{isDragging.value ? "Drop to upload" : "Drop videos anywhere"}</b>
-        <small>
-          Up to {MAX_UPLOAD_GB} GB per file. If you close this page, uploads resume when you come
-          back.
-        </small>
-      </div>
-      <select
-        aria-label="Recipe"
-        value={selectedRecipe.value}
-        onChange={(event) => {
-          selectedRecipe.value = event.currentTarget.value;
-          localStorage.setItem("recipe", selectedRecipe.value);
-        }}
-      >
-        {recipes.value.map(({ name, summary }) => (
-          <option key={name} value={name}>
-            {summary[0]?.toUpperCase() + summary.slice(1)}
-          </option>
-        ))}
-      </select>
-      <button type="button" class="primary" onClick={chooseVideos}>
-        Choose videos
-      </button>
-      <NewStreamButton />
-    </section>
   );
 }
 
@@ -245,81 +140,6 @@ function Notices() {
   );
 }
 
-function Welcome() {
-  return (
-    <section class="welcome">
-      <h2>How it works</h2>
-      <ol>
-        <li>
-          <b>Upload</b> If the network fails or you close the page, it continues later.
-        </li>
-        <li>
-          <b>Processing</b> Many computers share the work. You can watch while they work.
-        </li>
-        <li>
-          <b>Result</b> Play it here, or download it.
-        </li>
-      </ol>
-    </section>
-  );
-}
-
-function InProgress() {
-  if (!uploads.value.length && !pinnedJobs.value.length) return null;
-  const isBusy = uploads.value.length + openJobs.value.length > 0;
-  return (
-    <section aria-labelledby="in-progress">
-      <div class="heading">
-        <h2 id="in-progress">{isBusy ? "In progress" : "Just finished"}</h2>
-        {isBusy && <NotifyMe />}
-      </div>
-      {pinnedJobs.value.map((job) => (
-        <JobCard key={job.job} job={job} />
-      ))}
-      {uploads.value.map((upload) => (
-        <UploadCard key={upload.id} upload={upload} />
-      ))}
-    </section>
-  );
-}
-
-function FinishedJobs() {
-  const list = matchingJobs.value;
-  const days = Map.groupBy(list, (job) => formatDayHeading(getEndTime(job), serverNow()));
-  return (
-    <>
-      {finishedJobs.value.length > 5 && (
-        <input
-          type="search"
-          placeholder="Search finished videos"
-          aria-label="Search finished videos"
-          value={search.value}
-          onInput={(event) => (search.value = event.currentTarget.value)}
-        />
-      )}
-      {search.value && !list.length && (
-        <p class="none">
-          No finished video {nextPageCursor.value && "on this page "}has "{search.value}" in its
-          name.
-        </p>
-      )}
-      {[...days].map(([name, group]) => (
-        <section key={name} aria-label={name}>
-          <h2>{name}</h2>
-          {group.map((job) => (
-            <JobCard key={job.job} job={job} />
-          ))}
-        </section>
-      ))}
-      {nextPageCursor.value && (
-        <button type="button" class="more" onClick={() => runAction(loadOlderJobs)}>
-          Show earlier videos
-        </button>
-      )}
-    </>
-  );
-}
-
 /** Shows the progress in the title, where it is visible while the tab is in the background. */
 function updateTitle(): void {
   const sending = uploads.value.filter(({ state }) => state !== "failed");
@@ -327,11 +147,11 @@ function updateTitle(): void {
   const uploadedBytes = sending.reduce((sum, upload) => sum + upload.uploadedBytes, 0);
   const processing = openJobs.value.length;
 
+  const parts = [signedOutReason.value === undefined ? pageTitle.value : "Sign in", "vp"];
   if (sending.length) {
-    document.title = `${Math.floor((100 * uploadedBytes) / bytes)}% uploaded – vp`;
+    parts.unshift(`${Math.floor((100 * uploadedBytes) / bytes)}% uploaded`);
   } else if (processing) {
-    document.title = `${formatCount(processing, "video")} in progress – vp`;
-  } else {
-    document.title = "vp";
+    parts.unshift(`${formatCount(processing, "video")} in progress`);
   }
+  document.title = parts.filter(Boolean).join(" – ");
 }

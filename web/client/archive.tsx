@@ -16,13 +16,18 @@ const LISTED_ROWS = 50;
 /** A time can lie in a broadcast before the first one that has rows after it. */
 const MAX_EMPTY_PAGES = 10;
 
-interface Props {
-  stream: string;
-  /** The outputs whose rows are listed. */
-  rowsNames: string[];
+interface Source {
+  /** The path of a stream or of its link in the API. */
+  path: string;
+  canExport?: boolean;
 }
 
-export function Archive({ stream, rowsNames }: Props) {
+interface Props extends Source {
+  /** The outputs whose rows are listed. */
+  rowsNames?: string[];
+}
+
+export function Archive({ path, canExport, rowsNames = [] }: Props) {
   const [pickedUnixMs, setPicked] = useState<number>();
   const [playedUnixMs, setPlayed] = useState<number>();
 
@@ -49,17 +54,11 @@ export function Archive({ stream, rowsNames }: Props) {
         <button>Watch</button>
       </form>
       {playedUnixMs !== undefined && (
-        <ArchivePlayer key={playedUnixMs} stream={stream} unixMs={playedUnixMs} />
+        <ArchivePlayer key={playedUnixMs} path={path} unixMs={playedUnixMs} canExport={canExport} />
       )}
       {pickedUnixMs !== undefined &&
         rowsNames.map((name) => (
-          <RowsSince
-            key={name}
-            stream={stream}
-            name={name}
-            unixMs={pickedUnixMs}
-            play={setPlayed}
-          />
+          <RowsSince key={name} path={path} name={name} unixMs={pickedUnixMs} play={setPlayed} />
         ))}
     </details>
   );
@@ -72,11 +71,11 @@ function suggestTime(input: HTMLInputElement | null): void {
   input.value = new Date(localMs - SHOWN_MINUTES * MINUTE_MS).toISOString().slice(0, 19);
 }
 
-export function ArchivePlayer({ stream, unixMs }: { stream: string; unixMs: number }) {
+export function ArchivePlayer({ path, canExport, unixMs }: Source & { unixMs: number }) {
   const player = useRef<HTMLVideoElement>(null);
   const [problem, setProblem] = useState<string>();
   const interval = { from_unix_ms: unixMs, to_unix_ms: unixMs + SHOWN_MINUTES * MINUTE_MS };
-  const source = `/api/streams/${stream}/archive/${unixMs}/${interval.to_unix_ms}/archive.m3u8`;
+  const source = `${path}/archive/${unixMs}/${interval.to_unix_ms}/archive.m3u8`;
 
   useEffect(() => {
     setProblem(undefined);
@@ -87,7 +86,7 @@ export function ArchivePlayer({ stream, unixMs }: { stream: string; unixMs: numb
   }, [source]);
 
   const exportShown = async () => {
-    await callApi("POST", `/api/streams/${stream}/exports`, interval);
+    await callApi("POST", `${path}/exports`, interval);
     showNotices("The export has begun. It appears among your videos.");
   };
 
@@ -98,31 +97,33 @@ export function ArchivePlayer({ stream, unixMs }: { stream: string; unixMs: numb
       <div class="player" hidden={problem !== undefined}>
         <video ref={player} controls autoplay playsinline aria-label={`Archive, ${time}`} />
         <p class="note">From {time}</p>
-        <button type="button" class="small" onClick={() => runAction(exportShown)}>
-          Export these {SHOWN_MINUTES} minutes
-        </button>
+        {canExport && (
+          <button type="button" class="small" onClick={() => runAction(exportShown)}>
+            Export these {SHOWN_MINUTES} minutes
+          </button>
+        )}
       </div>
     </>
   );
 }
 
 interface RowsProps {
-  stream: string;
+  path: string;
   name: string;
   unixMs: number;
   play: (unixMs: number) => void;
 }
 
-function RowsSince({ stream, name, unixMs, play }: RowsProps) {
+function RowsSince({ path, name, unixMs, play }: RowsProps) {
   const [rows, setRows] = useState<RowEntry[]>([]);
   useEffect(() => {
     let isCurrent = true;
     void runAction(async () => {
-      const found = await fetchRowsSince(stream, name, unixMs);
+      const found = await fetchRowsSince(`${path}/rows/${encodeURIComponent(name)}`, unixMs);
       if (isCurrent) setRows(found);
     });
     return () => (isCurrent = false);
-  }, [stream, name, unixMs]);
+  }, [path, name, unixMs]);
 
   if (!rows.length) return null;
   return (
@@ -138,8 +139,7 @@ function RowsSince({ stream, name, unixMs, play }: RowsProps) {
   );
 }
 
-async function fetchRowsSince(stream: string, name: string, unixMs: number): Promise<RowEntry[]> {
-  const path = `/api/streams/${stream}/rows/${encodeURIComponent(name)}`;
+async function fetchRowsSince(path: string, unixMs: number): Promise<RowEntry[]> {
   let page = await callApi<RowsPage>("GET", `${path}?since_unix_ms=${unixMs}`);
   for (let count = 1; count < MAX_EMPTY_PAGES && !page.rows.length && !page.is_complete; count++) {
     page = await callApi<RowsPage>("GET", `${path}?after=${page.next}`);

@@ -1,4 +1,4 @@
-// Groups the instances of one zone into the boxes of the cluster panel.
+// Groups the instances of one zone into the boxes of the cluster page.
 
 import type { Instance } from "../service/schema.ts";
 

@@ -1,11 +1,12 @@
-// The health line, and the administrators' cluster panel: alarms, instances and recent changes.
+// The health line, and the administrators' page: alarms, instances and recent changes.
 
 import type { Alarm, Cluster, Health, Instance, Workers } from "../service/schema.ts";
 import { groupIntoBoxes } from "./cluster-boxes.ts";
 import type { Box } from "./cluster-boxes.ts";
-import { serverNow } from "./events.ts";
-import { formatClockTime, formatCount } from "./format.ts";
+import { clusterDetails, serverNow } from "./events.ts";
+import { formatCount, formatTime } from "./format.ts";
 import { History } from "./history.tsx";
+import { Heading } from "./router.tsx";
 
 const HEALTH = {
   healthy: { label: "All systems operational.", class: "" },
@@ -14,7 +15,7 @@ const HEALTH = {
   quorum_lost: { label: "Outage.", class: "danger" },
 };
 
-/** The panel names only this many reasons and unready slots. `FullList` has all of them. */
+/** The page names only this many reasons and unready slots. `FullList` has all of them. */
 const MAX_REASONS = 3;
 const MAX_NOT_READY = 4;
 
@@ -25,7 +26,7 @@ export function ClusterHealth({ cluster }: { cluster: Cluster | Health }) {
     return (
       <>
         <b class="warn">Cluster status unknown.</b>{" "}
-        <span>The last report is from {formatTime(written_unix_ms)}</span>
+        <span>The last report is from {formatTime(written_unix_ms, serverNow())}</span>
       </>
     );
   }
@@ -188,7 +189,20 @@ function FullList({ cluster: { zones, reasons, is_current } }: { cluster: Cluste
   );
 }
 
-export function ClusterPanel({ cluster }: { cluster: Cluster }) {
+export function ClusterPage() {
+  return (
+    <>
+      <Heading title="Cluster" />
+      {clusterDetails.value ? (
+        <ClusterDetails cluster={clusterDetails.value} />
+      ) : (
+        <p class="none">Administrators see the cluster here, once it has reported its status.</p>
+      )}
+    </>
+  );
+}
+
+function ClusterDetails({ cluster }: { cluster: Cluster }) {
   const { alarms, zones, workers, changes, health, is_current } = cluster;
   const sortByPosition = (instances: Instance[]) =>
     instances
@@ -197,56 +211,55 @@ export function ClusterPanel({ cluster }: { cluster: Cluster }) {
       .map(({ instance }) => instance);
 
   return (
-    <aside aria-label="Cluster">
+    <div class="cluster">
       {is_current && alarms.length > 0 && <Alarms alarms={alarms} />}
-      <h2>Cluster</h2>
-      <article>
-        <ul class="zones">
-          {zones.map(({ name, instances, more }) => (
-            <li key={name}>
-              <b>{name}</b>
-              <ul aria-label={`Instances in ${name}`}>
-                {groupIntoBoxes(sortByPosition(instances)).map((box) => (
-                  <InstanceBox key={box.key} box={box} />
-                ))}
-              </ul>
-              {more > 0 && `and ${more} more`}
-            </li>
-          ))}
-        </ul>
-        {workers && <WorkerCount workers={workers} />}
-        {is_current && health !== "healthy" && <Problems cluster={cluster} />}
-        <FullList cluster={cluster} />
-      </article>
-      <h2>Recent changes</h2>
-      <article>
-        <ul class="changes">
-          {changes.map(({ unix_ms, subject, text }) => (
-            <li key={`${unix_ms} ${subject} ${text}`}>
-              <b>{keepNamesTogether(subject)}</b> {keepNamesTogether(text)}{" "}
-              <time dateTime={new Date(unix_ms).toISOString()}>{formatTime(unix_ms)}</time>
-            </li>
-          ))}
-        </ul>
-      </article>
+      <div class="columns">
+        <section aria-label="Instances">
+          <h2>Instances</h2>
+          <article>
+            <ul class="zones">
+              {zones.map(({ name, instances, more }) => (
+                <li key={name}>
+                  <b>{name}</b>
+                  <ul aria-label={`Instances in ${name}`}>
+                    {groupIntoBoxes(sortByPosition(instances)).map((box) => (
+                      <InstanceBox key={box.key} box={box} />
+                    ))}
+                  </ul>
+                  {more > 0 && `and ${more} more`}
+                </li>
+              ))}
+            </ul>
+            {workers && <WorkerCount workers={workers} />}
+            {is_current && health !== "healthy" && <Problems cluster={cluster} />}
+            <FullList cluster={cluster} />
+          </article>
+        </section>
+        <section aria-label="Recent changes">
+          <h2>Recent changes</h2>
+          <article>
+            <ul class="changes">
+              {changes.map(({ unix_ms, subject, text }) => (
+                <li key={`${unix_ms} ${subject} ${text}`}>
+                  <b>{keepNamesTogether(subject)}</b> {keepNamesTogether(text)}{" "}
+                  <time dateTime={new Date(unix_ms).toISOString()}>
+                    {formatTime(unix_ms, serverNow())}
+                  </time>
+                </li>
+              ))}
+            </ul>
+          </article>
+        </section>
+      </div>
       <History />
-    </aside>
+    </div>
   );
 }
 
-/** Keeps the names of instances and services in a text on one line. */
+/** Keeps the names of instances and services in a text on one line, and drops its backticks. */
 function keepNamesTogether(text: string) {
   return text
+    .replaceAll("`", "")
     .split(/(\w+(?:-\w+)+[.,;]?)/)
     .map((part, index) => (index % 2 ? <Name key={index} name={part} /> : part));
-}
-
-/** Formats a time as `14:02`, with the date in front unless it is today. */
-function formatTime(unixMs: number): string {
-  const date = new Date(unixMs);
-  const isToday = date.toDateString() === new Date(serverNow()).toDateString();
-  const day = isToday
-    ? ""
-    : `${date.toLocaleDateString("en-GB", { day: "numeric", month: "short" })}, `;
-  return day + formatClockTime(unixMs);
 }

@@ -1,7 +1,7 @@
 // The state of jobs and cluster, kept current by server-sent events. A hidden tab closes its stream
 // and polls instead, because browsers allow only six HTTP/1.1 connections to one origin.
 
-import { computed, signal } from "@preact/signals";
+import { batch, computed, signal } from "@preact/signals";
 import { isFinished } from "../service/job-state.ts";
 import type { Cluster, Health, Job, JobPage } from "../service/schema.ts";
 import { ApiError, callApi, signedOutReason } from "./api.ts";
@@ -12,9 +12,23 @@ const SILENCE_TIMEOUT_MS = 30_000;
 
 const MAX_PROGRESS_SAMPLES = 12;
 
+/** All jobs that were loaded. Events keep the open and the newest ones current. */
 export const jobs = signal<ReadonlyMap<string, Job>>(new Map());
-/** It is null if there are no older jobs. */
-export const nextPageCursor = signal<string | null>(null);
+export const openJobs = computed(() => [...jobs.value.values()].filter((job) => !isFinished(job)));
+
+/** The service's time at which the web app got its first jobs. */
+let openedUnixMs = Infinity;
+const recentIds = signal<ReadonlySet<string>>(new Set());
+/** The jobs that are open, or have finished since the web app was opened, oldest first. */
+export const recentJobs = computed(() =>
+  [...recentIds.value]
+    .flatMap((id) => jobs.value.get(id) ?? [])
+    .sort((a, b) => a.submitted_unix_ms - b.submitted_unix_ms),
+);
+
+/** Counts the interruptions during which more jobs were submitted than the first page holds. */
+export const missedUpdates = signal(0);
+
 /** It is "loading" until the first page of jobs has arrived. */
 export const connection = signal<"loading" | "live" | "lost">("loading");
 
@@ -39,23 +53,25 @@ let silenceTimer: ReturnType<typeof setTimeout> | undefined;
 
 function applyFirstPage(page: JobPage): void {
   clockOffsetMs = page.now_unix_ms - Date.now();
-  page.jobs.forEach(recordProgress);
-  const merged = new Map(page.jobs.map((job) => [job.job, job]));
-
-  // Older pages stay, unless so many jobs are new that there would be a gap.
   const oldestFinished = page.next ? page.jobs.findLast(isFinished) : undefined;
-  const keptUntil =
-    oldestFinished && jobs.value.has(oldestFinished.job)
-      ? oldestFinished.submitted_unix_ms
-      : undefined;
-  if (keptUntil === undefined) nextPageCursor.value = page.next;
+  const hasGap = oldestFinished && !jobs.value.has(oldestFinished.job);
+  if (hasGap && openedUnixMs < Infinity) missedUpdates.value++;
+  openedUnixMs = Math.min(openedUnixMs, page.now_unix_ms);
 
+  const pageIds = new Set(page.jobs.map(({ job }) => job));
+  const pageStartUnixMs = page.next ? (oldestFinished?.submitted_unix_ms ?? Infinity) : 0;
   for (const job of jobs.value.values()) {
-    if (merged.has(job.job)) continue;
-    if (!isFinished(job)) void reloadJob(job.job);
-    if (!isFinished(job) || job.submitted_unix_ms <= (keptUntil ?? -1)) merged.set(job.job, job);
+    const belongsOnPage = !isFinished(job) || job.submitted_unix_ms > pageStartUnixMs;
+    if (belongsOnPage && !pageIds.has(job.job)) void reloadJob(job.job);
   }
-  jobs.value = merged;
+  storeJobs(page.jobs);
+}
+
+/** Requests what the event `state` has: the newest jobs, and all open ones. */
+async function pollFirstPage(): Promise<void> {
+  const newest = await callApi<JobPage>("GET", "/api/jobs");
+  const open = newest.next && (await callApi<JobPage>("GET", "/api/jobs?state=open&limit=100"));
+  applyFirstPage(open ? { ...newest, jobs: [...open.jobs, ...newest.jobs] } : newest);
 }
 
 /** Fetches a job that has left the first page, because it has finished or was deleted. */
@@ -65,19 +81,38 @@ async function reloadJob(id: string): Promise<void> {
   });
 }
 
-export async function loadOlderJobs(): Promise<void> {
-  const page = await callApi<JobPage>("GET", `/api/jobs?after=${nextPageCursor.value}`);
-  jobs.value = new Map([...page.jobs.map((job) => [job.job, job] as const), ...jobs.value]);
-  nextPageCursor.value = page.next;
+/** Adds the jobs that are not known yet, because an event can be newer than a response. */
+export function addJobs(loaded: Job[]): void {
+  storeJobs(loaded.filter(({ job }) => !jobs.value.has(job)));
+}
+
+export function forgetFinishedJobs(): void {
+  recentIds.value = new Set(openJobs.value.map(({ job }) => job));
+}
+
+export async function deleteJob(id: string): Promise<void> {
+  await callApi("DELETE", `/api/jobs/${id}`);
+  removeJob(id);
 }
 
 export function removeJob(id: string): void {
   jobs.value = new Map([...jobs.value].filter(([other]) => other !== id));
 }
 
-export function updateJob(job: Job): void {
-  recordProgress(job);
-  jobs.value = new Map(jobs.value).set(job.job, job);
+function updateJob(job: Job): void {
+  storeJobs([job]);
+}
+
+function storeJobs(arrived: Job[]): void {
+  arrived.forEach(recordProgress);
+  const isNew = (job: Job) => !jobs.value.has(job.job) && job.submitted_unix_ms >= openedUnixMs;
+  const recent = arrived.filter((job) => !isFinished(job) || isNew(job));
+  const entries = arrived.map((job) => [job.job, job] as const);
+
+  batch(() => {
+    recentIds.value = recentIds.value.union(new Set(recent.map(({ job }) => job)));
+    jobs.value = new Map([...jobs.value, ...entries]);
+  });
 }
 
 function recordProgress(job: Job): void {
@@ -116,7 +151,7 @@ export function connect(): void {
   if (document.hidden) {
     stream = undefined;
     reconnectTimer = setTimeout(async () => {
-      await callApi<JobPage>("GET", "/api/jobs").then(applyFirstPage, () => undefined);
+      await pollFirstPage().catch(() => undefined);
       connect();
     }, HIDDEN_POLL_MS);
     return;

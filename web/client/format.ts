@@ -1,4 +1,4 @@
-// Formats sizes, durations and dates for people.
+// Formats sizes, durations, dates and messages for people.
 
 const UNITS = ["bytes", "kB", "MB", "GB", "TB"];
 
@@ -45,18 +45,17 @@ export function formatDate(unixMs: number): string {
   return new Date(unixMs).toLocaleDateString("en-GB", { day: "numeric", month: "long" });
 }
 
-/** The heading above the finished videos of a day. */
-export function formatDayHeading(unixMs: number, nowUnixMs: number): string {
-  const midnight = new Date(nowUnixMs).setHours(0, 0, 0, 0);
-  if (unixMs >= midnight) return "Earlier today";
-  const previousMidnight = new Date(midnight).setDate(new Date(midnight).getDate() - 1);
-  if (unixMs >= previousMidnight) return "Yesterday";
-
+/** Returns `14:02` for today, `27 Feb, 14:02` for this year, and otherwise `21 Nov 2025`. */
+export function formatTime(unixMs: number, nowUnixMs: number): string {
   const date = new Date(unixMs);
-  const isThisYear = date.getFullYear() === new Date(nowUnixMs).getFullYear();
-  return date.toLocaleDateString("en-GB", {
-    day: "numeric",
-    month: "long",
-    ...(isThisYear ? {} : { year: "numeric" }),
-  });
+  const now = new Date(nowUnixMs);
+  if (date.toDateString() === now.toDateString()) return formatClockTime(unixMs);
+
+  const day = date.toLocaleDateString("en-GB", { day: "numeric", month: "short" });
+  const isThisYear = date.getFullYear() === now.getFullYear();
+  return isThisYear ? `${day}, ${formatClockTime(unixMs)}` : `${day} ${date.getFullYear()}`;
+}
+
+export function formatDateTime(unixMs: number): string {
+  return new Date(unixMs).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "medium" });
 }

@@ -1,4 +1,4 @@
-// The cluster's last day, in the cluster panel.
+// The cluster's last day, on the cluster page.
 
 import { useEffect, useRef, useState } from "preact/hooks";
 import type { ClusterHistory } from "../service/schema.ts";

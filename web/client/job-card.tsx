@@ -1,86 +1,94 @@
 // The card of a job: a video that has been uploaded.
 
+import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { isFinished } from "../service/job-state.ts";
 import type { Job } from "../service/schema.ts";
 import { callApi } from "./api.ts";
-import { Archive } from "./archive.tsx";
 import { cluster, countDoneChunks, estimateSecondsLeft, serverNow } from "./events.ts";
 import { formatCount, formatDuration } from "./format.ts";
 import { isCaptioning } from "./job.ts";
 import { EditsNote, FailedAttempts, Outcome, Results, RetryButton } from "./job-results.tsx";
 import { runAction } from "./notices.ts";
 import { ClosePlayer, getPlayback, openPreview, Player } from "./player.tsx";
+import { getVideoPath, Heading, isOnOwnPage } from "./router.tsx";
 import { RowsWithoutPlayer } from "./rows.tsx";
 import { isOwn } from "./session.tsx";
-import { ShareButton, ShareNote } from "./share.tsx";
+import { ShareButton } from "./share.tsx";
 import { ChunkBar, PercentBar } from "./progress-bars.tsx";
-import { Timeline } from "./timeline.tsx";
 import { Warning } from "./warning.tsx";
 
 /** A job waits for a worker while the cluster grows from zero, which is no fault. */
 const waitsForWorker = (job: Job) => job.reason_code === "no_worker";
 
-export function JobCard({ job }: { job: Job }) {
+export function JobCard({ job, children }: { job: Job; children?: ComponentChildren }) {
   // The player keeps its place among the children, so it is the same element when the job ends.
   return (
     <article class={job.state === "failed" ? "bad" : ""} tabIndex={-1} data-job={job.job}>
-      {isFinished(job) ? <Outcome job={job} /> : <OpenCard job={job} />}
+      <div class="top">
+        <div>
+          <Title job={job} />
+          {isFinished(job) ? <Outcome job={job} /> : <Status job={job} />}
+          <EditsNote job={job} />
+        </div>
+        {!isFinished(job) && <OpenActions job={job} />}
+      </div>
+      {!isFinished(job) && <OpenDetails job={job} />}
       <Player job={job} />
       {(isFinished(job) || job.outputs.length > 0) && <Results job={job} />}
-      {job.stream && job.archive && isFinished(job) && !job.outputs.length && (
-        <Archive stream={job.stream} rowsNames={job.archive.rows} />
-      )}
       <FailedAttempts job={job} />
-      {isFinished(job) && <Timeline job={job} />}
+      {children}
     </article>
   );
 }
 
-function OpenCard({ job }: { job: Job }) {
-  const hasPlayer = getPlayback(job) !== undefined;
-  const cancelLabel = isCaptioning(job) ? "Cancel captions" : "Cancel";
+function Title({ job }: { job: Job }) {
+  if (isOnOwnPage(job)) return <Heading title={job.file} />;
   return (
-    <>
-      <div class="top">
-        <div>
-          <h3>{job.file}</h3>
-          <Status job={job} />
-          <EditsNote job={job} />
-        </div>
-        <div class="actions">
-          {hasPlayer && !job.outputs.length && <ClosePlayer job={job} />}
-          {(job.playable_s || job.live?.is_playable) && !hasPlayer && (
-            <button type="button" onClick={() => openPreview(job)} aria-label={`Watch ${job.file}`}>
-              Watch
-            </button>
-          )}
-          {/* A broadcast cannot be cancelled, because that would discard its recording. */}
-          {isOwn(job) && job.live && <ShareButton job={job} />}
-          {isOwn(job) && job.reason_code === "held" && <RetryButton job={job} />}
-          {isOwn(job) && !job.live && !job.cancel_requested && (
-            <button
-              type="button"
-              onClick={() => runAction(() => callApi("POST", `/api/jobs/${job.job}/cancel`))}
-              aria-label={`${cancelLabel} ${job.file}`}
-            >
-              {cancelLabel}
-            </button>
-          )}
-        </div>
-      </div>
-      {job.live && !job.live.has_ended ? <LiveNotes job={job} /> : <Progress job={job} />}
-      {(job.state === "queued" || job.state === "processing") && <WaitReason job={job} />}
-      {!hasPlayer && !job.outputs.length && <RowsWithoutPlayer job={job} />}
-    </>
+    <h3>
+      <a href={getVideoPath(job.job)}>{job.file}</a>
+    </h3>
   );
 }
 
-function LiveNotes({ job }: { job: Job }) {
+function OpenActions({ job }: { job: Job }) {
+  const hasPlayer = getPlayback(job) !== undefined;
+  const cancelLabel = isCaptioning(job) ? "Cancel captions" : "Cancel";
+  return (
+    <div class="actions">
+      {hasPlayer && !job.outputs.length && <ClosePlayer job={job} />}
+      {(job.playable_s || job.live?.is_playable) && !hasPlayer && (
+        <button type="button" onClick={() => openPreview(job)} aria-label={`Watch ${job.file}`}>
+          Watch
+        </button>
+      )}
+      {/* A broadcast cannot be cancelled, because that would discard its recording. */}
+      {isOwn(job) && job.live && !isOnOwnPage(job) && <ShareButton job={job} />}
+      {isOwn(job) && job.reason_code === "held" && <RetryButton job={job} />}
+      {isOwn(job) && !job.live && !job.cancel_requested && (
+        <button
+          type="button"
+          onClick={() => runAction(() => callApi("POST", `/api/jobs/${job.job}/cancel`))}
+          aria-label={`${cancelLabel} ${job.file}`}
+        >
+          {cancelLabel}
+        </button>
+      )}
+    </div>
+  );
+}
+
+function OpenDetails({ job }: { job: Job }) {
+  const hasPlayer = getPlayback(job) !== undefined;
   return (
     <>
-      <Warning title="Note:" text={job.live?.notes.join(" ") ?? null} />
-      <ShareNote job={job} />
+      {job.live && !job.live.has_ended ? (
+        <Warning title="Note:" text={job.live.notes.join(" ")} />
+      ) : (
+        <Progress job={job} />
+      )}
+      {(job.state === "queued" || job.state === "processing") && <WaitReason job={job} />}
+      {!hasPlayer && !job.outputs.length && <RowsWithoutPlayer job={job} />}
     </>
   );
 }

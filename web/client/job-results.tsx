@@ -1,20 +1,21 @@
 // The parts of a job's card that show how it has ended and what it has produced.
 
-import { useState } from "preact/hooks";
 import { isFinished } from "../service/job-state.ts";
-import type { Job } from "../service/schema.ts";
+import type { Job, JobReference } from "../service/schema.ts";
 import { getDeletionDate } from "./account.tsx";
 import { callApi } from "./api.ts";
+import { ConfirmButton } from "./confirm.tsx";
 import { describeEdits } from "./edits.tsx";
-import { removeJob, serverNow } from "./events.ts";
+import { deleteJob, serverNow } from "./events.ts";
 import { formatBytes, formatDuration } from "./format.ts";
 import { findMainOutput, findOutput, findPlayableOutput, getOutputUrl, toResult } from "./job.ts";
 import { copyText, runAction, showNotices } from "./notices.ts";
-import { OutputList, RowsButtons } from "./output-list.tsx";
-import { ClosePlayer, getPlayback, selectedPlayback } from "./player.tsx";
+import { RowsButtons } from "./output-list.tsx";
+import { ClosePlayer, getPlayback, playResult } from "./player.tsx";
+import { getVideoPath, isOnOwnPage, navigate, replaceAddress } from "./router.tsx";
 import { RowsWithoutPlayer } from "./rows.tsx";
 import { isOwn } from "./session.tsx";
-import { ShareButton, ShareNote } from "./share.tsx";
+import { ShareButton } from "./share.tsx";
 import { Thumbnails } from "./thumbnails.tsx";
 import { Warning } from "./warning.tsx";
 
@@ -27,7 +28,6 @@ export function Outcome({ job }: { job: Job }) {
 
   return (
     <>
-      <h3>{job.file}</h3>
       {job.state === "done" && (
         <p>
           <b>Done.</b>{" "}
@@ -42,10 +42,11 @@ export function Outcome({ job }: { job: Job }) {
         </p>
       )}
       {job.state === "done" && <Warning title="Note:" text={job.reason} />}
-      {job.state === "failed" && <p>{job.reason ?? "The video could not be processed."}</p>}
+      {job.state === "failed" && (
+        <p class="failure">{job.reason || "The video could not be processed."}</p>
+      )}
       {job.state === "cancelled" && <p>Cancelled</p>}
       {job.state !== "done" && cpuTime && <p>It used {cpuTime}.</p>}
-      <EditsNote job={job} />
     </>
   );
 }
@@ -54,19 +55,7 @@ export function Results({ job }: { job: Job }) {
   const result = toResult(job);
   const media = findPlayableOutput(result);
   const download = findMainOutput(result);
-  const poster = findOutput(result, "poster");
-
-  const watch = (seconds: number) => {
-    if (!media) return;
-    const posterUrl = poster && getOutputUrl(result, poster);
-    selectedPlayback.value = {
-      job: job.job,
-      source: getOutputUrl(result, media),
-      seconds,
-      isAudio: media.kind === "audio",
-      poster: posterUrl,
-    };
-  };
+  const watch = (seconds: number) => playResult(job, seconds);
 
   const hasPlayer = getPlayback(job) !== undefined;
   return (
@@ -94,7 +83,7 @@ export function Results({ job }: { job: Job }) {
           </a>
         )}
         <RowsButtons result={result} />
-        {isOwn(job) && job.outputs.length > 0 && <ShareButton job={job} />}
+        {isOwn(job) && job.outputs.length > 0 && !isOnOwnPage(job) && <ShareButton job={job} />}
         {isOwn(job) && isFinished(job) && job.state !== "done" && !job.is_broadcast && (
           <RetryButton job={job} />
         )}
@@ -109,20 +98,20 @@ export function Results({ job }: { job: Job }) {
         )}
         {isOwn(job) && isFinished(job) && <DeleteButton job={job} />}
       </div>
-      <ShareNote job={job} />
       {!media && <RowsWithoutPlayer job={job} />}
-      {job.outputs.length > 1 && <OutputList result={result} />}
     </>
   );
 }
 
 export function RetryButton({ job }: { job: Job }) {
+  // A finished job is tried again as a new one, which has another page.
+  const tryAgain = async () => {
+    const retried = await callApi<JobReference>("POST", `/api/jobs/${job.job}/retry`);
+    if (isOnOwnPage(job)) navigate(getVideoPath(retried.job));
+  };
+
   return (
-    <button
-      type="button"
-      onClick={() => runAction(() => callApi("POST", `/api/jobs/${job.job}/retry`))}
-      aria-label={`Try again: ${job.file}`}
-    >
+    <button type="button" onClick={() => runAction(tryAgain)} aria-label={`Try again: ${job.file}`}>
       Try again
     </button>
   );
@@ -130,38 +119,23 @@ export function RetryButton({ job }: { job: Job }) {
 
 /** Asks before it deletes, because only an operator can undo this. */
 function DeleteButton({ job }: { job: Job }) {
-  const [isConfirming, setConfirming] = useState(false);
-  if (!isConfirming) {
-    return (
-      <button
-        type="button"
-        class="trailing"
-        onClick={() => setConfirming(true)}
-        aria-label={`Delete ${job.file}`}
-      >
-        Delete
-      </button>
-    );
-  }
+  const deleteVideo = async () => {
+    await deleteJob(job.job);
+    if (isOnOwnPage(job)) replaceAddress("/");
+  };
 
   return (
-    <span class="trailing confirm" role="group" aria-label={`Delete ${job.file}?`}>
+    <ConfirmButton
+      label="Delete"
+      fullLabel={`Delete ${job.file}`}
+      confirmLabel="Delete video"
+      class="trailing"
+      onConfirm={() => runAction(deleteVideo)}
+    >
       {job.archive
         ? "Delete this broadcast's archive and all results?"
         : "Delete the original and all results? Backups expire after 30 days."}
-      <button
-        type="button"
-        class="danger"
-        onClick={() =>
-          runAction(() => callApi("DELETE", `/api/jobs/${job.job}`).then(() => removeJob(job.job)))
-        }
-      >
-        Delete video
-      </button>
-      <button type="button" ref={(button) => button?.focus()} onClick={() => setConfirming(false)}>
-        Keep
-      </button>
-    </span>
+    </ConfirmButton>
   );
 }
 

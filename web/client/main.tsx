@@ -1,24 +1,15 @@
-// Starts the web app.
+// Starts the web app, or the page behind a link.
 
 import { render } from "preact";
-import { loadMe } from "./account.tsx";
-import { App, loadRecipes } from "./app.tsx";
-import { connect } from "./events.ts";
-import { runAction } from "./notices.ts";
-import { retry } from "./retry.ts";
-import { waitForSignIn } from "./session.tsx";
-import { loadStreams } from "./streams.tsx";
-import { restoreUploads } from "./uploads.ts";
 import { Watch } from "./watch.tsx";
 
 const root = document.getElementById("page") as HTMLElement;
+const isEmbedded = window.top !== window;
 
 if (location.pathname.startsWith("/watch/")) {
-  render(<Watch path={location.pathname.replace("/watch/", "/api/shared/")} />, root);
-} else {
-  render(<App />, root);
-  const user = await waitForSignIn();
-  connect();
-  for (const load of [loadRecipes, loadMe, loadStreams]) void runAction(() => retry(load));
-  void restoreUploads(user);
+  const path = location.pathname.replace("/watch/", "/api/shared/");
+  render(<Watch path={path} isEmbedded={isEmbedded} />, root);
+} else if (!isEmbedded) {
+  // It is loaded on demand, because it needs the browser's storage, which a frame may be denied.
+  void import("./app.tsx").then(({ startApp }) => startApp(root));
 }

@@ -5,23 +5,28 @@ import { signal } from "@preact/signals";
 import { useEffect, useRef } from "preact/hooks";
 import { Account } from "./account.tsx";
 import { runAction } from "./notices.ts";
+import { pathname } from "./router.tsx";
 import { signOut, user } from "./session.tsx";
 
 export const isMenuOpen = signal(false);
 const areShortcutsEnabled = signal(localStorage.getItem("shortcuts") !== "off");
 
+const ITEMS = "article[tabindex], .library tbody a";
+
 const SHORTCUTS = [
   ["u", "Upload videos"],
-  ["/", "Search finished videos"],
+  ["/", "Search videos"],
   ["↓ ↑", "Next and previous video"],
   ["?", "This menu"],
 ] as const;
 
+/** Moves through the cards and the rows of the library, beginning with one that is in view. */
 function moveFocus(step: 1 | -1): void {
-  const cards = [...document.querySelectorAll<HTMLElement>("article")];
-  const index = cards.findIndex((card) => card.contains(document.activeElement));
-  const outermost = step > 0 ? cards[0] : cards.at(-1);
-  const next = index < 0 ? outermost : cards[index + step];
+  const items = [...document.querySelectorAll<HTMLElement>(ITEMS)];
+  const focused = document.activeElement;
+  const index = items.findIndex((item) => item.closest("article, tr")?.contains(focused));
+  const firstInView = items.find((item) => item.getBoundingClientRect().bottom > 0);
+  const next = index < 0 ? firstInView : items[index + step];
   next?.focus();
   next?.scrollIntoView({ block: "nearest" });
 }
@@ -31,7 +36,7 @@ function useShortcuts(upload: () => void): void {
     const onKeyDown = (event: KeyboardEvent) => {
       const isTyping =
         event.target instanceof Element &&
-        event.target.closest("input, select, textarea, video, dialog");
+        event.target.closest("input:not([type=checkbox]), select, textarea, video, audio, dialog");
       if (
         !areShortcutsEnabled.value ||
         isTyping ||
@@ -42,13 +47,14 @@ function useShortcuts(upload: () => void): void {
         return;
       }
 
-      const actions: Record<string, () => void> = {
-        u: upload,
+      const globalActions = { u: upload, "?": () => (isMenuOpen.value = true) };
+      const libraryActions = {
         "/": () => document.querySelector<HTMLInputElement>("input[type=search]")?.focus(),
         ArrowDown: () => moveFocus(1),
         ArrowUp: () => moveFocus(-1),
-        "?": () => (isMenuOpen.value = true),
       };
+      const actions: Record<string, () => void> =
+        pathname.value === "/" ? { ...globalActions, ...libraryActions } : globalActions;
       const action = actions[event.key];
       if (!action) return;
       event.preventDefault();

@@ -1,6 +1,7 @@
 // The form in the menu that changes the user's password.
 
 import { useState } from "preact/hooks";
+import type { Revocation } from "../service/schema.ts";
 import { callApi } from "./api.ts";
 import { connect } from "./events.ts";
 import { describeError } from "./notices.ts";
@@ -12,10 +13,13 @@ export function PasswordForm({ onChanged }: { onChanged: () => void }) {
   const submit = async (event: SubmitEvent) => {
     event.preventDefault();
     const form = event.currentTarget as HTMLFormElement;
-    const { current, password, repeated } = Object.fromEntries(new FormData(form));
+    const { current, password, repeated, keep } = Object.fromEntries(new FormData(form));
     if (password !== repeated) return setOutcome({ problem: "The two new passwords differ." });
+
+    let revocation: Revocation;
     try {
-      await callApi("POST", "/api/session/password", { current, password });
+      const body = { current, password, keep_links: keep !== undefined };
+      revocation = await callApi<Revocation>("POST", "/api/session/password", body);
     } catch (error) {
       return setOutcome({ problem: describeError(error) });
     }
@@ -23,7 +27,8 @@ export function PasswordForm({ onChanged }: { onChanged: () => void }) {
     // The stream of events belongs to the old session.
     connect();
     form.reset();
-    setOutcome({ done: "Your password is changed." });
+    const fate = revocation.are_links_kept ? "still work" : "have ended";
+    setOutcome({ done: `Your password is changed. Your links and stream keys ${fate}.` });
     onChanged();
   };
 
@@ -46,6 +51,10 @@ export function PasswordForm({ onChanged }: { onChanged: () => void }) {
         <label>
           New password again
           <input name="repeated" type="password" {...newPasswordAttributes} />
+        </label>
+        <label class="check">
+          <input name="keep" type="checkbox" />
+          Keep my links and stream keys, because the old password has not leaked
         </label>
         <p role="alert">{outcome.problem}</p>
         <p role="status">{outcome.done}</p>

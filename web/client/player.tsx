@@ -7,9 +7,10 @@ import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { Job } from "../service/schema.ts";
 import { CaptionsTrack } from "./captions.tsx";
 import { formatPosition } from "./format.ts";
-import { findOutput, getOutputUrl, isCaptioning, toResult } from "./job.ts";
+import { findOutput, findPlayableOutput, getOutputUrl, toResult } from "./job.ts";
 import { loadMedia } from "./media.ts";
 import type { Tracks } from "./media.ts";
+import { isOnOwnPage, pathname } from "./router.tsx";
 import { Rows } from "./rows.tsx";
 import { TrackMenus } from "./tracks.tsx";
 
@@ -18,6 +19,8 @@ interface Playback {
   source: string;
   /** The position at which playback starts. It is undefined if the player has opened by itself. */
   seconds?: number;
+  /** The player stays paused, although it has opened by itself. */
+  waitsForClick?: boolean;
   isAudio?: boolean;
   poster?: string | undefined;
 }
@@ -25,11 +28,17 @@ interface Playback {
 type JobIds = Signal<ReadonlySet<string>>;
 
 /** The result that the user has chosen to play. */
-export const selectedPlayback = signal<Playback | undefined>(undefined);
+const selectedPlayback = signal<Playback | undefined>(undefined);
 /** Jobs whose preview has begun to play, until the video ends or its player goes away. */
-export const watchedJobs: JobIds = signal(new Set());
+const watchedJobs: JobIds = signal(new Set());
 /** Jobs whose preview the user has closed. */
 const dismissedJobs: JobIds = signal(new Set());
+
+// A video must not begin again when the user comes back to its page.
+pathname.subscribe(() => {
+  selectedPlayback.value = undefined;
+  watchedJobs.value = new Set();
+});
 
 function setMembership(jobs: JobIds, id: string, isMember: boolean): void {
   if (jobs.peek().has(id) !== isMember) jobs.value = jobs.peek().symmetricDifference(new Set([id]));
@@ -39,19 +48,42 @@ export function openPreview(job: Job): void {
   setMembership(dismissedJobs, job.job, false);
 }
 
+function getResultPlayback(job: Job): Playback | undefined {
+  const result = toResult(job);
+  const media = findPlayableOutput(result);
+  const poster = findOutput(result, "poster");
+  if (!media) return undefined;
+
+  return {
+    job: job.job,
+    source: getOutputUrl(result, media),
+    isAudio: media.kind === "audio",
+    poster: poster && getOutputUrl(result, poster),
+  };
+}
+
+export function playResult(job: Job, seconds: number): void {
+  const playback = getResultPlayback(job);
+  selectedPlayback.value = playback && { ...playback, seconds };
+}
+
 /** Returns what the player on a job's card plays, or undefined if the card has no player. */
 export function getPlayback(job: Job): Playback | undefined {
   if (selectedPlayback.value?.job === job.job) return selectedPlayback.value;
-  if (dismissedJobs.value.has(job.job)) return undefined;
+  if (dismissedJobs.value.has(job.job) && !isOnOwnPage(job)) return undefined;
   if (job.live?.is_playable) return { job: job.job, source: `/api/jobs/${job.job}/live/live.m3u8` };
   if (job.playable_s) return { job: job.job, source: `/api/jobs/${job.job}/preview/preview.m3u8` };
   const result = toResult(job);
   const video = watchedJobs.value.has(job.job) && findOutput(result, "transcode", "hls", "excerpt");
-  return video ? { job: job.job, source: getOutputUrl(result, video) } : undefined;
+  if (video) return { job: job.job, source: getOutputUrl(result, video) };
+
+  const playback = isOnOwnPage(job) ? getResultPlayback(job) : undefined;
+  return playback && { ...playback, waitsForClick: true };
 }
 
-/** Replaces the button that opened the player. */
+/** Replaces the button that opened the player. On a video's own page, the player stays open. */
 export function ClosePlayer({ job }: { job: Job }) {
+  if (isOnOwnPage(job)) return null;
   const close = () => {
     if (selectedPlayback.value?.job === job.job) selectedPlayback.value = undefined;
     setMembership(dismissedJobs, job.job, true);
@@ -85,7 +117,7 @@ function Media({ job, playback }: { job: Job; playback: Playback }) {
 
   useLayoutEffect(() => {
     const element = player.current!;
-    if (isUserSelected) return;
+    if (isUserSelected || playback.waitsForClick) return;
     // Without a click, browsers play only silently. It also must not interrupt another video.
     element.muted = true;
     element.autoplay =
@@ -131,14 +163,10 @@ function Media({ job, playback }: { job: Job; playback: Playback }) {
       if (!element) return;
       element.autoplay = true;
       for (const other of findOtherPlayers(element)) other.pause();
-      if (job.playable_s || isCaptioning(job)) setMembership(watchedJobs, job.job, true);
+      if (job.playable_s) setMembership(watchedJobs, job.job, true);
     },
     onPause: () => player.current?.removeAttribute("autoplay"),
-    onEnded: () => {
-      // The card moves now, and would begin to play again in its new place.
-      if (watchedJobs.value.has(job.job) && isUserSelected) selectedPlayback.value = undefined;
-      setMembership(watchedJobs, job.job, false);
-    },
+    onEnded: () => setMembership(watchedJobs, job.job, false),
   };
 
   // The element has no size of its own while its source changes.

@@ -109,7 +109,7 @@ function FileRows({ job, name, screen }: Props) {
         <b>{name}</b>
       </p>
       <RowList job={job} name={name} rows={loaded.rows.slice(0, count)} screen={screen} />
-      {hasMore && !needsPage && (
+      {hasMore && (!needsPage || count > LISTED_ROWS) && (
         <button type="button" class="small" onClick={() => setCount(count + LISTED_ROWS)}>
           More rows
         </button>
@@ -150,7 +150,9 @@ function RowList({ job, name, rows, screen }: Props & { rows: RowEntry[] }) {
           </li>
         ))}
       </ol>
-      {oldRow && job.stream && <ArchivePlayer stream={job.stream} unixMs={oldRow.unixMs} />}
+      {oldRow && job.stream && (
+        <ArchivePlayer path={`/api/streams/${job.stream}`} unixMs={oldRow.unixMs} canExport />
+      )}
     </>
   );
 }

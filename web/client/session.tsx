@@ -4,6 +4,7 @@ import { signal } from "@preact/signals";
 import { useState } from "preact/hooks";
 import { ApiError, callApi, signedOutReason } from "./api.ts";
 import { retry } from "./retry.ts";
+import { replaceAddress } from "./router.tsx";
 import { waitForValue } from "./wait-for-value.ts";
 
 /** It is undefined until the service has said who is signed in. */
@@ -33,6 +34,7 @@ export async function waitForSignIn(): Promise<string> {
     const session = await retry(() => resumeSession(token));
     if (session) {
       user.value = session.user;
+      returnToRememberedPage();
     } else if (refused) {
       signedOutReason.value ??= OIDC_ERRORS[refused] ?? "The sign-in was not completed. Try again.";
     } else {
@@ -42,6 +44,17 @@ export async function waitForSignIn(): Promise<string> {
     signedOutReason.value = error instanceof Error ? error.message : "";
   }
   return waitForValue(user);
+}
+
+/** The OpenID provider always sends the browser back to `/`. */
+function rememberPage(): void {
+  sessionStorage.setItem("page", location.href);
+}
+
+function returnToRememberedPage(): void {
+  const page = sessionStorage.getItem("page");
+  sessionStorage.removeItem("page");
+  if (page) replaceAddress(page);
 }
 
 type Session = { user: string };
@@ -92,7 +105,7 @@ export function SignIn() {
   return (
     <main class="sign-in">
       <form onSubmit={submit}>
-        <h1>Sign in to vp</h1>
+        <h1 tabIndex={-1}>Sign in to vp</h1>
         <p role="alert">{problem ?? signedOutReason.value}</p>
         <label>
           User name
@@ -110,7 +123,7 @@ export function SignIn() {
         </label>
         <button class="primary">Sign in</button>
         {provider.value && (
-          <a class="button" href="/api/session/oidc">
+          <a class="button" href="/api/session/oidc" onClick={rememberPage}>
             Sign in with {provider.value}
           </a>
         )}

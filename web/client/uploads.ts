@@ -281,7 +281,7 @@ async function sendFile(entry: Entry, signal: AbortSignal): Promise<string> {
   entry.file ??= await reopenFile(saved);
 
   if (!saved.upload) {
-    const body = { name, bytes, type, recipe, edits };
+    const body = { name, bytes, type, recipe, edits, multipart: true };
     const begin = () => callApi<Upload>("POST", "/api/uploads", body, signal);
     const { upload, part_bytes } = await retry(begin, { signal, onWaiting });
     saved.upload = upload;

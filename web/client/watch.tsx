@@ -1,96 +1,130 @@
-// The view behind a share link, which shows one video to everybody who has the link.
+// The page behind a link, which shows one video or stream to everybody who has the link. In a frame
+// of another site, it shows only the player.
 
 import { useEffect, useRef, useState } from "preact/hooks";
 import type { SharedVideo } from "../service/schema.ts";
-import { ApiError, callApi } from "./api.ts";
+import { Archive } from "./archive.tsx";
 import { CaptionsTrack } from "./captions.tsx";
-import { formatBytes, formatDate, formatDuration } from "./format.ts";
+import { formatBytes, formatDuration, formatTime } from "./format.ts";
 import { findMainOutput, findOutput, findPlayableOutput, getOutputUrl } from "./job.ts";
 import type { Result } from "./job.ts";
 import { loadMedia } from "./media.ts";
 import type { Tracks } from "./media.ts";
-import { RowsButtons } from "./output-list.tsx";
+import { describeError } from "./notices.ts";
+import { useResource } from "./resource.ts";
 import { Thumbnails } from "./thumbnails.tsx";
 import { TrackMenus } from "./tracks.tsx";
-import { Warning } from "./warning.tsx";
 
-const POLL_INTERVAL_MS = 3000;
-
-export function Watch({ path }: { path: string }) {
-  const [video, setVideo] = useState<SharedVideo>();
-  const [problem, setProblem] = useState<string>();
-  const isOpen = video?.is_final === false;
+export function Watch({ path, isEmbedded }: { path: string; isEmbedded: boolean }) {
+  // Polling notices when a video is ready or gets its captions, and when a broadcast begins.
+  const { value: video, error } = useResource<SharedVideo>(path, ({ is_final }) => !is_final);
+  const title = error ? "This video cannot be shown" : video?.file;
   useEffect(() => {
-    const loadVideo = () =>
-      callApi<SharedVideo>("GET", path).then(setVideo, (error: unknown) => {
-        const isPermanent = error instanceof ApiError && !error.isTemporary;
-        if (isOpen && !isPermanent) return;
-        setProblem(
-          error instanceof ApiError
-            ? error.message
-            : "The server cannot be reached. Check the network, then load the page again.",
-        );
-      });
+    if (title) document.title = `${title} – vp`;
+  }, [title]);
 
-    if (!video) void loadVideo();
-    // Polling notices when a broadcast becomes its recording, or a video gets its captions.
-    const timer = isOpen ? setInterval(loadVideo, POLL_INTERVAL_MS) : undefined;
-    return () => clearInterval(timer);
-  }, [path, isOpen]);
-
-  useEffect(() => {
-    if (video) document.title = `${video.file} – vp`;
-  }, [video]);
-
-  if (problem) {
-    return (
-      <main class="watch">
-        <h1>This video cannot be shown</h1>
-        <p>{problem}</p>
-      </main>
-    );
-  }
-  if (!video) return <main class="watch" />;
-
-  const result = { ...video, files: `${path}/files/` };
-  const download = findMainOutput(result);
   return (
-    <main class="watch">
-      {video.live ? (
-        <LiveMedia name={video.file} path={video.live.is_playable ? path : undefined} />
-      ) : (
-        <Media result={result} />
-      )}
-      <h1>{video.file}</h1>
-      <p>
-        {video.live && (video.live.has_ended ? "The broadcast has ended. " : "Live. ")}
-        {video.duration_s ? `${formatDuration(video.duration_s)}. ` : ""}Shared until{" "}
-        {formatDate(video.expires_unix_ms)}.
-      </p>
-      <Warning title="Note:" text={video.reason} />
-      <div class="actions">
-        {download && (
-          <a class="button" href={`${getOutputUrl(result, download)}?download`}>
-            Download ({formatBytes(download.bytes)})
-          </a>
-        )}
-        <RowsButtons result={result} />
-      </div>
+    <main class={isEmbedded ? "watch embedded" : "watch"}>
+      {error !== undefined && <Placeholder text={describeError(error)} />}
+      {video && <Screen video={video} path={path} isEmbedded={isEmbedded} />}
+      {title && <h1 class={isEmbedded ? "visually-hidden" : ""}>{title}</h1>}
+      {video && !isEmbedded && <Details video={video} path={path} />}
     </main>
   );
 }
 
-function LiveMedia({ name, path }: { name: string; path: string | undefined }) {
-  const player = useRef<HTMLVideoElement>(null);
-  useEffect(() => {
-    if (!player.current || !path) return undefined;
-    return loadMedia(player.current, `${path}/live/live.m3u8`, { onTracks: () => undefined });
-  }, [path]);
-  // Without a click, browsers play only silently.
-  return <video ref={player} controls autoplay muted playsinline aria-label={name} />;
+interface Props {
+  video: SharedVideo;
+  path: string;
 }
 
-function Media({ result }: { result: Result }) {
+const toResult = ({ video, path }: Props): Result => ({ ...video, files: `${path}/files/` });
+
+function Screen({ video, path, isEmbedded }: Props & { isEmbedded: boolean }) {
+  const result = toResult({ video, path });
+  if (video.live?.is_playable) {
+    return <LiveMedia name={video.file} path={path} hasEnded={video.live.has_ended} />;
+  }
+
+  const hasImages = findOutput(result, "poster", "contact_sheet", "thumbnails");
+  if (findPlayableOutput(result) || (hasImages && !isEmbedded)) {
+    return <Media result={result} isEmbedded={isEmbedded} />;
+  }
+  return <Placeholder text={explainAbsence(video)} />;
+}
+
+function explainAbsence({ live, is_stream, is_final }: SharedVideo): string {
+  if (live?.has_ended) return "The broadcast has ended.";
+  if (live || is_stream) return "This stream is not live now. It plays here as soon as it is.";
+  if (!is_final) return "This video is still being processed. It appears here when it is ready.";
+  return "This video is not available.";
+}
+
+function Placeholder({ text }: { text: string }) {
+  return (
+    <p class="placeholder" role="status">
+      {text}
+    </p>
+  );
+}
+
+function Details({ video, path }: Props) {
+  const result = toResult({ video, path });
+  const download = findMainOutput(result);
+  const { live, duration_s, expires_unix_ms } = video;
+
+  return (
+    <>
+      <p>
+        {live?.is_playable && (live.has_ended ? "The broadcast has ended. " : "Live. ")}
+        {duration_s ? `${formatDuration(duration_s)}. ` : ""}
+        {expires_unix_ms && `Shared until ${formatTime(expires_unix_ms, Date.now())}.`}
+      </p>
+      {download && (
+        <a class="button" href={`${getOutputUrl(result, download)}?download`}>
+          Download ({formatBytes(download.bytes)})
+        </a>
+      )}
+      {video.includes_archive && <Archive path={path} />}
+    </>
+  );
+}
+
+function LiveMedia({ name, path, hasEnded }: { name: string; path: string; hasEnded: boolean }) {
+  const player = useRef<HTMLVideoElement>(null);
+  const [loads, setLoads] = useState(0);
+  const [isAtEnd, setAtEnd] = useState(false);
+
+  // A stream's next broadcast has the same address, but a player never reloads an ended playlist.
+  useEffect(() => {
+    if (!isAtEnd || hasEnded) return;
+    setAtEnd(false);
+    setLoads(loads + 1);
+  }, [isAtEnd, hasEnded]);
+  useEffect(() => {
+    if (hasEnded) setAtEnd(true);
+  }, [hasEnded]);
+
+  useEffect(
+    () => loadMedia(player.current!, `${path}/live/live.m3u8`, { onTracks: () => undefined }),
+    [path, loads],
+  );
+
+  // Without a click, browsers play only silently.
+  return (
+    <video
+      ref={player}
+      controls
+      autoplay
+      muted
+      playsinline
+      aria-label={name}
+      onEnded={() => setAtEnd(true)}
+    />
+  );
+}
+
+function Media({ result, isEmbedded }: { result: Result; isEmbedded: boolean }) {
   const player = useRef<HTMLMediaElement>(null);
   const [tracks, onTracks] = useState<Tracks>();
   const media = findPlayableOutput(result);
@@ -122,8 +156,10 @@ function Media({ result }: { result: Result }) {
           <CaptionsTrack result={result} />
         </video>
       )}
-      <TrackMenus tracks={tracks} />
-      <Thumbnails result={result} play={media && play} hasPlayer={media !== undefined} />
+      {!isEmbedded && <TrackMenus tracks={tracks} />}
+      {!isEmbedded && (
+        <Thumbnails result={result} play={media && play} hasPlayer={media !== undefined} />
+      )}
     </>
   );
 }

@@ -67,12 +67,16 @@ export class Accounts {
     return this.#createSession(name, user, PASSWORD_SESSION_SECONDS);
   }
 
-  /** Ends all sessions, tokens, stream keys and links of the user. Returns a new session. */
+  /**
+   * Ends all sessions and tokens of the user, and returns a new session. Links and stream keys end
+   * too, unless `keptTokens` lists the tokens that the user has.
+   */
   async changePassword(
     name: string,
     currentPassword: string,
     newPassword: string,
     address: string,
+    keptTokens?: string[],
   ): Promise<Session> {
     const wrongPassword = new ApiError(403, "wrong-password", "The current password is wrong.");
     const verifiedUser = await this.#verifyCredentials(name, currentPassword, address);
@@ -81,9 +85,19 @@ export class Accounts {
     const user = await this.#updateUser(name, (user) => {
       // An administrator may have set another password meanwhile.
       if (user.password !== verifiedUser.password) throw wrongPassword;
-      return { ...user, password, epoch: user.epoch + 1 };
+      const kept_epoch = keptTokens && (user.kept_epoch ?? user.epoch);
+      const kept_tokens = keptTokens && [...(user.kept_tokens ?? []), ...keptTokens];
+      return { ...user, password, epoch: user.epoch + 1, kept_epoch, kept_tokens };
     });
     return this.#createSession(name, user, PASSWORD_SESSION_SECONDS);
+  }
+
+  /** Lets the links and stream keys of a token outlast it. Call it before the token is deleted. */
+  async keepGrants(name: string, token: string): Promise<void> {
+    await this.#updateUser(name, (user) => ({
+      ...user,
+      kept_tokens: [...(user.kept_tokens ?? []), token],
+    }));
   }
 
   /** Ends all sessions of the user, because a copy of the cookie would otherwise stay valid. */
@@ -155,7 +169,7 @@ export class Accounts {
     // If several visitors use the token, only one can create this marker.
     const marker = keys.used_invitation(sha256(token));
     if (!isValid || !(await this.#store.putIfAbsent(this.#buckets.cluster, marker, "{}"))) {
-      const advice = "Sign in with a password, or get a new address with `vpctl dev up`.";
+      const advice = "Sign in with a password, or ask for a new address.";
       const problem = "This address was used already, or has expired.";
       throw new ApiError(403, "token-used", `${problem} ${advice}`);
     }
@@ -212,18 +226,29 @@ export class Accounts {
     return (await this.#readActiveUser(name))?.admin === true;
   }
 
+  async requireAdmin(name: string): Promise<void> {
+    if (await this.isAdmin(name)) return;
+    throw new ApiError(403, "admin-only", "Only administrators can do this.");
+  }
+
   async hasPassword(name: string): Promise<boolean> {
     return Boolean((await this.#readActiveUser(name))?.password);
   }
 
-  /** Whether the access with which a token, a stream key or a link was made has ended. */
-  async isRevoked(name: string, { epoch, token }: Grant): Promise<boolean> {
-    let user = await this.#readUser(name);
+  /** Whether the user has had no new password since this epoch, and can still sign in. */
+  async isCurrent(name: string, epoch: number, skipsCache: boolean): Promise<boolean> {
+    let user = await this.#readActiveUser(name, skipsCache);
     // The credential may be newer than the cache.
-    if (epoch > (user?.epoch ?? 0)) user = await this.#readUser(name, true);
-    if (user?.removed || epoch !== (user?.epoch ?? 0)) return true;
-    if (!token) return false;
-    return !(await this.#records.has(keys.api_token(name, token)));
+    if (epoch > (user?.epoch ?? Infinity)) user = await this.#readActiveUser(name, true);
+    return user?.epoch === epoch;
+  }
+
+  /** Whether a stream key or a link with this grant has ended, as `is_revoked` in Rust says too. */
+  async isRevoked(name: string, grant: Grant): Promise<boolean> {
+    const hasToken = !grant.token || (await this.#records.has(keys.api_token(name, grant.token)));
+    if (isGranted(await this.#readUser(name), grant, hasToken)) return false;
+    // The grant, or the wish to keep it, may be newer than the cache.
+    return !isGranted(await this.#readUser(name, true), grant, hasToken);
   }
 
   /** Returns the user's record only if they are able to sign in. */
@@ -252,6 +277,13 @@ export class Accounts {
     this.#userCache.delete(name);
     return user;
   }
+}
+
+function isGranted(user: User | undefined, { epoch, token }: Grant, hasToken: boolean): boolean {
+  const currentEpoch = user?.epoch ?? 0;
+  const isEpochValid = epoch >= (user?.kept_epoch ?? currentEpoch) && epoch <= currentEpoch;
+  const isTokenValid = hasToken || (user?.kept_tokens ?? []).includes(token ?? "");
+  return !user?.removed && isEpochValid && isTokenValid;
 }
 
 function getKeepDays(user: User | undefined): number | null {

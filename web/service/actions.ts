@@ -1,37 +1,28 @@
-// What a user can do with a job: read, cancel, retry, delete and share it.
+// What a user can do with a job: read, cancel, retry and delete it.
 
-import { randomBytes, randomUUID } from "node:crypto";
+import { randomUUID } from "node:crypto";
 import path from "node:path";
-import type { Accounts, Caller } from "./accounts.ts";
+import type { Accounts } from "./accounts.ts";
 import { ApiError } from "./api-error.ts";
-import { computeBroadcastJobId, isJobId, isRetry, isVisible, sanitizeFileName } from "./ids.ts";
-import { isUpload } from "./input.ts";
+import { computeBroadcastJobId, isRetry, isVisible, sanitizeFileName } from "./ids.ts";
+import { formatUrl } from "./imports.ts";
+import type { Imports } from "./imports.ts";
+import { isFromStream, isImport, isUpload } from "./input.ts";
 import { isFinished } from "./job-state.ts";
-import { isShareValid } from "./job.ts";
 import { OPEN_MAX_AGE_MS } from "./job-index.ts";
 import type { JobIndex } from "./job-index.ts";
 import { computeRank, listMarkerKeys, outputSizePrefix } from "./markers.ts";
 import type { Quota } from "./quota.ts";
-import { RecordStore } from "./record-store.ts";
 import { EXPORT_OUTPUT, EXPORT_SPEC, keys, LIVE_RECIPE, RETRY_PREFIX } from "./records.ts";
-import type {
-  Broadcast,
-  CancelRequest,
-  Interval,
-  Plan,
-  Share,
-  Submitted,
-  Upload,
-} from "./records.ts";
+import type { Broadcast, CancelRequest, Interval, Plan, Submitted, Upload } from "./records.ts";
 import type { Store } from "./s3.ts";
 import type { Job } from "./schema.ts";
+import { Shares, toShareTarget } from "./shares.ts";
 
 /** The outputs of a job that is done never change, and neither do the playlists of a preview. */
 export const IMMUTABLE_MAX_AGE_MS = 60_000;
 /** All viewers of a broadcast share one read of its records within this time. */
-const LIVE_MAX_AGE_MS = 250;
-const SHARE_SECRET_BYTES = 16;
-const DAY_MS = 24 * 3600 * 1000;
+export const LIVE_MAX_AGE_MS = 250;
 
 type Export = Omit<Broadcast, "started_unix_ms"> & { export: Interval };
 
@@ -40,22 +31,23 @@ interface Dependencies {
   index: JobIndex;
   accounts: Accounts;
   quota: Quota;
+  imports: Imports;
   buckets: { uploads: string; results: string; cluster: string };
 }
 
 export class JobActions {
   readonly #store: Store;
-  readonly #shares: RecordStore;
+  readonly #shares: Shares;
   readonly #index: JobIndex;
-  readonly #accounts: Accounts;
+  readonly #imports: Imports;
   readonly #quota: Quota;
   readonly #buckets: Dependencies["buckets"];
 
-  constructor({ store, index, accounts, quota, buckets }: Dependencies) {
+  constructor({ store, index, accounts, quota, imports, buckets }: Dependencies) {
     this.#store = store;
-    this.#shares = new RecordStore(store, buckets.cluster);
+    this.#shares = new Shares(store, buckets.cluster, accounts);
     this.#index = index;
-    this.#accounts = accounts;
+    this.#imports = imports;
     this.#quota = quota;
     this.#buckets = buckets;
   }
@@ -89,7 +81,7 @@ export class JobActions {
   }
 
   /** Reads a job, and throws unless the user may change it. */
-  async #getOwned(user: string, id: string): Promise<Job> {
+  async getOwned(user: string, id: string): Promise<Job> {
     const job = await this.get(user, id);
     if (job.owner === user) return job;
     throw new ApiError(403, "not-owner", "This is not your video. Ask your administrator.");
@@ -104,7 +96,7 @@ export class JobActions {
   }
 
   async cancel(owner: string, id: string): Promise<void> {
-    const job = await this.#getOwned(owner, id);
+    const job = await this.getOwned(owner, id);
     if (isFinished(job)) {
       throw new ApiError(
         409,
@@ -119,7 +111,7 @@ export class JobActions {
 
   /** Resumes a job that is held, or starts a new one with the same source. Returns its id. */
   async retry(owner: string, id: string): Promise<string> {
-    const job = await this.#getOwned(owner, id);
+    const job = await this.getOwned(owner, id);
     if (job.reason_code === "held") {
       await this.#store.put(this.#buckets.results, keys.retry(id), "{}");
       return id;
@@ -133,7 +125,20 @@ export class JobActions {
     }
 
     const submitted = this.#index.cachedSubmission(id);
-    if (submitted && !isUpload(submitted) && submitted.export) {
+    if (submitted && isImport(submitted)) {
+      const { recipe, recipe_version, edits, metadata } = submitted;
+      const source = formatUrl({ bucket: submitted.source.bucket, prefix: submitted.source.key });
+      const destination = job.destination ?? undefined;
+      return this.#imports.submit(owner, {
+        recipe,
+        recipe_version,
+        edits,
+        metadata,
+        source,
+        destination,
+      });
+    }
+    if (submitted && isFromStream(submitted) && submitted.export) {
       const { stream, title, export: interval } = submitted;
       const bytes = job.outputs.reduce((sum, output) => sum + output.bytes, 0);
       return this.export({ owner, stream, title, export: interval }, bytes);
@@ -183,7 +188,7 @@ export class JobActions {
   }
 
   async delete(owner: string, id: string): Promise<Job> {
-    const job = await this.#getOwned(owner, id);
+    const job = await this.getOwned(owner, id);
     if (!isFinished(job)) {
       throw new ApiError(409, "job-open", "This video is still being processed. Cancel it first.");
     }
@@ -195,8 +200,9 @@ export class JobActions {
    * Deletes the original, the results, the markers and the records of a job that was just read. It
    * can be repeated after a failure, because the records that identify the job are deleted last.
    */
-  async purge({ job: id, owner }: Job): Promise<void> {
-    const { uploads, results, cluster } = this.#buckets;
+  async purge(job: Job): Promise<void> {
+    const { job: id, owner } = job;
+    const { uploads, results } = this.#buckets;
     const submitted = this.#index.cachedSubmission(id);
     const original = await this.#findOriginal(id);
     // This marker comes first, so that the copy is counted at every moment (quota.ts).
@@ -207,7 +213,8 @@ export class JobActions {
       await this.#store.put(results, marker, "");
     }
     if (original) await this.#store.delete(uploads, [original.key]);
-    await this.#store.delete(cluster, [keys.share(id)]);
+    if (submitted && isImport(submitted)) await this.#store.delete(results, [keys.reference(id)]);
+    await this.#shares.delete(toShareTarget(job));
 
     const finalKeys = [keys.closed(id), keys.submitted(id)];
     const prefixes = [keys.output(id, ""), keys.archive(id), keys.work(id), keys.records(id)];
@@ -221,51 +228,9 @@ export class JobActions {
     this.#index.invalidate(finalKeys);
   }
 
-  /** Deletes the images of an owner's watermarks. */
-  async removeWatermarks(owner: string): Promise<void> {
+  /** Deletes what an owner has besides jobs: the images of watermarks, and the search index. */
+  async removeOwnerData(owner: string): Promise<void> {
     await this.#store.deleteAll(this.#buckets.results, keys.watermark(owner, ""));
-  }
-
-  /** Creates a link with which anybody can watch the video. An earlier link stops working. */
-  async share({ owner, grant }: Caller, id: string, days: number): Promise<Job> {
-    const job = await this.#getOwned(owner, id);
-    if (!job.outputs.length && !job.live) {
-      throw new ApiError(409, "job-open", "A video can be shared when it is done.");
-    }
-
-    const record: Share = {
-      secret: randomBytes(SHARE_SECRET_BYTES).toString("base64url"),
-      expires_unix_ms: Date.now() + days * DAY_MS,
-      submitted_unix_ms: job.submitted_unix_ms,
-      grant,
-    };
-    await this.#shares.write("Share", keys.share(id), record);
-    return this.get(owner, id);
-  }
-
-  async stopSharing(owner: string, id: string): Promise<Job> {
-    await this.#getOwned(owner, id);
-    await this.#store.delete(this.#buckets.cluster, [keys.share(id)]);
-    return this.get(owner, id);
-  }
-
-  /** Returns the job behind a share link, or throws if the link is not valid. */
-  async getShared(id: string, secret: string): Promise<Job> {
-    const message = "This video is not shared any more. Ask its owner for a new link.";
-    const notShared = new ApiError(404, "not-shared", message);
-
-    // The record is never cached, because the owner can stop sharing at any moment.
-    const share = isJobId(id) && (await this.#shares.read("Share", keys.share(id)));
-    if (!share || share.secret !== secret) throw notShared;
-
-    let job = await this.#index.get(id, IMMUTABLE_MAX_AGE_MS);
-    if (job?.state !== "done" || !isShareValid(share, job)) {
-      job = await this.#index.get(id, LIVE_MAX_AGE_MS);
-    }
-    if (!job || !isShareValid(share, job)) throw notShared;
-    if (await this.#accounts.isRevoked(job.owner, share.grant)) throw notShared;
-
-    const { expires_unix_ms } = share;
-    return { ...job, share: { path: `/watch/${id}/${secret}`, expires_unix_ms } };
+    await this.#store.delete(this.#buckets.cluster, [keys.search_index(owner)]);
   }
 }

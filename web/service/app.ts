@@ -4,37 +4,33 @@ import type { BlockList } from "node:net";
 import { ReadableStream as NodeStream } from "node:stream/web";
 import { Hono } from "hono";
 import type { Context, MiddlewareHandler } from "hono";
+import { cors } from "hono/cors";
 import type { Caller } from "./accounts.ts";
 import { ApiError } from "./api-error.ts";
 import type { Asset, Assets } from "./assets.ts";
 import { auditRequests } from "./audit.ts";
 import { MAX_IMAGE_BYTES } from "./edits.ts";
-import { streamEvents } from "./events.ts";
+import { sha256 } from "./ids.ts";
 import type { TextFile } from "./job-files.ts";
-import type { JobIndex } from "./job-index.ts";
 import { log } from "./log.ts";
-import { limitOpenRequests, limitPipelining } from "./open-requests.ts";
+import { limitOpenRequests, limitPipelining, limitRequestRate } from "./open-requests.ts";
 import { buildOpenApi } from "./openapi.ts";
 import { getOrigin, identifyClient, isSecure } from "./proxies.ts";
-import { MAX_BODY_BYTES, readBody } from "./request-body.ts";
+import { createQueryReader, MAX_BODY_BYTES, readBody } from "./request-body.ts";
+import { isPlayback } from "./route.ts";
 import type { Route, Services } from "./route.ts";
 import { createRoutes } from "./routes.ts";
+import { Empty } from "./schema.ts";
 import type { ErrorBody } from "./schema.ts";
-import {
-  addSessionRoutes,
-  authenticate,
-  getBearerToken,
-  isReadOnly,
-  limitRequestRate,
-} from "./session.ts";
-import type { AuthServices } from "./session.ts";
+import { addOidcRoutes, authenticate, getBearerToken, isReadOnly } from "./session.ts";
 
 /** Base64 needs four characters for three bytes. */
 const MAX_WATERMARK_BODY = MAX_BODY_BYTES + Math.ceil((MAX_IMAGE_BYTES * 4) / 3);
 const ANONYMOUS: Caller = { owner: "", grant: { epoch: 0 } };
+/** The client shows each of these, and no other site may put them into a frame. */
+const PAGES = ["/", "/videos/:job", "/streams", "/streams/:stream", "/links", "/cluster"];
 
-export interface AppOptions extends Services, AuthServices {
-  index: JobIndex;
+export interface AppOptions extends Services {
   assets: Assets;
   /**
    * The origins at which browsers reach the buckets, or "same" if a load balancer serves them at
@@ -51,12 +47,14 @@ export function createApp(options: AppOptions): Hono {
   const app = new Hono();
   app.onError(handleError);
   app.notFound((context) =>
-    context.json({ code: "not-found", error: "There is no such page." } satisfies ErrorBody, 404),
+    handleError(new ApiError(404, "not-found", "There is no such page."), context),
   );
 
   app.use(limitPipelining);
   app.use(identifyClient(options.proxies));
   app.use(auditRequests);
+  // These routes use no credentials but the link, so any site may read them, also their errors.
+  app.use("/api/shared/*", cors({ allowMethods: ["GET", "HEAD"], maxAge: 3600 }));
   app.use(protectBrowsers(buildContentSecurityPolicy(options.s3Origins)));
 
   // The health checks come before the limits, so that a busy service is not restarted.
@@ -66,13 +64,10 @@ export function createApp(options: AppOptions): Hono {
   );
 
   app.use(limitOpenRequests);
-  app.use("/api/*", async (context, next) => {
-    limitRequestRate(context);
-    await next();
-  });
+  app.use("/api/*", limitRequestRate);
 
-  addAssetRoutes(app, options.assets);
-  addSessionRoutes(app, options);
+  addAssetRoutes(app, options);
+  addOidcRoutes(app, options);
   addApiRoutes(app, options);
   return app;
 }
@@ -89,7 +84,6 @@ function buildContentSecurityPolicy(s3Origins: AppOptions["s3Origins"]): string 
     `connect-src 'self'${s3}`,
     "base-uri 'none'",
     "form-action 'self'",
-    "frame-ancestors 'none'",
   ].join("; ");
 }
 
@@ -97,7 +91,7 @@ function buildContentSecurityPolicy(s3Origins: AppOptions["s3Origins"]): string 
 function protectBrowsers(contentSecurityPolicy: string): MiddlewareHandler {
   return async (context, next) => {
     // Setting a header after the handler would make Hono copy the body of every response.
-    context.header("content-security-policy", contentSecurityPolicy);
+    context.header("content-security-policy", `${contentSecurityPolicy}; frame-ancestors 'none'`);
     context.header("x-content-type-options", "nosniff");
     context.header("referrer-policy", "no-referrer");
     context.header("cross-origin-opener-policy", "same-origin");
@@ -117,19 +111,28 @@ function handleError(error: Error, context: Context): Response {
     const path = context.req.path.replace(/(\/shared\/[^/]+\/)[^/]+/, "$1[redacted]");
     log.error("a request failed", { method: context.req.method, path, error });
     const message = "The storage does not answer. The page tries again by itself.";
-    return context.json({ code: "unavailable", error: message } satisfies ErrorBody, 503);
+    return handleError(new ApiError(503, "unavailable", message), context);
   }
 
   // To keep the connection open, Node would have to read the rest of the body.
   const isUnwelcome = error.status === 401 || error.status === 429;
   if (isUnwelcome && mayHaveLargeBody(context.req.raw)) context.header("connection", "close");
   if (error.retryAfterS) context.header("retry-after", String(error.retryAfterS));
-  return context.json({ code: error.code, error: error.message } satisfies ErrorBody, error.status);
+  const body: ErrorBody = {
+    code: error.code,
+    error: error.message,
+    is_retryable: error.isRetryable,
+  };
+  return context.json(body, error.status);
 }
 
-function addAssetRoutes(app: Hono, assets: Assets): void {
-  app.get("/", (context) => serveAsset(context, assets.html, "no-cache"));
-  app.get("/watch/:job/:secret", (context) => serveAsset(context, assets.html, "no-cache"));
+function addAssetRoutes(app: Hono, { assets, s3Origins }: AppOptions): void {
+  app.on("GET", PAGES, (context) => serveAsset(context, assets.html, "no-cache"));
+  app.get("/watch/:id/:secret", (context) => {
+    // The player may be embedded, because it has nothing that acts for a user.
+    context.header("content-security-policy", buildContentSecurityPolicy(s3Origins));
+    return serveAsset(context, assets.html, "no-cache");
+  });
   app.get("/assets/:file", (context) => {
     const asset = assets.files.get(context.req.param("file"));
     if (!asset) return context.notFound();
@@ -140,36 +143,54 @@ function addAssetRoutes(app: Hono, assets: Assets): void {
 function addApiRoutes(app: Hono, options: AppOptions): void {
   const routes = createRoutes(options);
   const openApi = buildOpenApi(routes);
-
-  app.get("/api/openapi.json", (context) => context.json(openApi));
-  app.get("/api/events", (context) =>
-    streamEvents(context, options, () => authenticate(context, options)),
+  app.get("/api/openapi.json", (context) =>
+    context.json({ ...openApi, servers: [{ url: getOrigin(context) }] }),
   );
+
   for (const route of routes) {
-    app.on(route.method, [route.path], (context) => handleRoute(context, route, options));
+    const readQuery = createQueryReader(route.query ?? Empty, isPlayback(route));
+    app.on(route.method, [route.path], (context) =>
+      handleRoute(context, route, readQuery, options),
+    );
   }
 }
 
-async function handleRoute(context: Context, route: Route, options: AppOptions): Promise<Response> {
-  const caller = route.isPublic
-    ? ANONYMOUS
-    : await authenticate(context, options, route.requiresSession);
+async function handleRoute(
+  context: Context,
+  route: Route,
+  readQuery: (context: Context) => unknown,
+  options: AppOptions,
+): Promise<Response> {
   const audit = context.get("audit");
-  audit.admit(caller);
+  let caller = ANONYMOUS;
+  if (route.access !== "public" && route.access !== "link") {
+    caller = await authenticate(context, options, route.access === "session");
+    audit.admit(caller);
+  }
 
+  const query = readQuery(context);
   const maxBodyBytes = route.path === "/api/watermarks" ? MAX_WATERMARK_BODY : MAX_BODY_BYTES;
-  const body = route.body && (await readBody(context, route.body, maxBodyBytes));
+  const body =
+    route.method === "GET" ? undefined : await readBody(context, route.body ?? Empty, maxBodyBytes);
   audit.addFields(body);
 
+  const idempotencyKey = context.req.header("idempotency-key");
+  const origin = getOrigin(context);
   const result = await route.handle({
     ...caller,
-    s3Origin: options.s3Origins === "same" ? getOrigin(context) : undefined,
     parameter: (name) => context.req.param(name) ?? "",
-    query: (name) => context.req.query(name),
-    holdMemory: (bytes) => context.get("request").holdMemory(bytes),
+    query: query as never,
     body: body as never,
+    requestDigest: idempotencyKey
+      ? sha256(JSON.stringify([caller.owner, idempotencyKey, body], sortKeys))
+      : undefined,
+    holdMemory: (bytes) => context.get("request").holdMemory(bytes),
+    origin,
+    s3Origin: options.s3Origins === "same" ? origin : undefined,
     audit,
+    context,
   });
+  if (route.response === "events") return result as Response;
   audit.addFields(result);
 
   if (route.response !== "file") {
@@ -177,6 +198,12 @@ async function handleRoute(context: Context, route: Route, options: AppOptions):
   }
   if (typeof result === "string") return context.redirect(result, 303);
   return sendText(context, result as TextFile);
+}
+
+/** A repeated request may have the keys of its metadata in another order. */
+function sortKeys(_key: string, value: unknown): unknown {
+  if (!value || typeof value !== "object" || Array.isArray(value)) return value;
+  return Object.fromEntries(Object.entries(value).sort(([a], [b]) => (a < b ? -1 : 1)));
 }
 
 function mayHaveLargeBody({ headers }: Request): boolean {

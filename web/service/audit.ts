@@ -31,11 +31,14 @@ const ACTIONS: Record<string, string> = {
   "POST /api/streams/:stream/key": "streams replace-key",
   "POST /api/streams/:stream/exports": "streams export",
   "DELETE /api/streams/:stream": "streams delete",
+  "POST /api/streams/:stream/share": "streams share",
+  "DELETE /api/streams/:stream/share": "streams unshare",
   "POST /api/watermarks": "watermarks add",
   "POST /api/uploads": "uploads begin",
   "POST /api/uploads/:upload/complete": "uploads complete",
   "DELETE /api/uploads/:upload": "uploads abort",
   "DELETE /api/uploads": "uploads abort-all",
+  "POST /api/jobs": "jobs import",
   "POST /api/jobs/:job/cancel": "jobs cancel",
   "POST /api/jobs/:job/retry": "jobs retry",
   "DELETE /api/jobs/:job": "jobs delete",
@@ -44,10 +47,23 @@ const ACTIONS: Record<string, string> = {
 };
 
 /** Bodies and responses also hold passwords, keys and links, so only these fields are copied. */
-const SAFE_FIELDS = ["job", "id", "name", "file", "recipe", "bytes", "days"];
+const SAFE_FIELDS = [
+  "job",
+  "id",
+  "name",
+  "file",
+  "recipe",
+  "bytes",
+  "days",
+  "source",
+  "destination",
+  "includes_archive",
+  "are_links_kept",
+];
 /** A parameter is copied only if it is an id, because a client may send the secret by mistake. */
 const SAFE_PARAMETERS: Record<string, RegExp> = {
   job: /^[0-9a-f]{20}$/,
+  id: /^([0-9a-f]{20}|[0-9a-f]{12})$/,
   stream: /^[0-9a-f]{12}$/,
   token: /^[0-9a-f]{64}$/,
 };
@@ -89,7 +105,7 @@ export class AuditedRequest {
   addFields(source: unknown): void {
     for (const name of SAFE_FIELDS) {
       const value = (source as Record<string, unknown> | undefined)?.[name];
-      if (typeof value === "string" || typeof value === "number") {
+      if (["string", "number", "boolean"].includes(typeof value)) {
         this.details[name] ??= String(value);
       }
     }

@@ -1,25 +1,33 @@
-// Background tasks: delivering webhooks and deleting expired videos. While no browser is connected
-// and no job is open, only they call S3, at most 5 times a minute (tests/cost.test.ts).
+// Background tasks: completing uploads, delivering webhooks and deleting expired videos. While no
+// browser is connected and no job is open, only they call S3, at most 5 times a minute
+// (tests/cost.test.ts).
 
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Accounts } from "./accounts.ts";
 import type { JobActions } from "./actions.ts";
+import { MIN_PAUSE_MS } from "./arrivals.ts";
+import type { Arrivals } from "./arrivals.ts";
 import type { JobIndex } from "./job-index.ts";
 import { log } from "./log.ts";
 import { Outbox } from "./outbox.ts";
 import { Retention } from "./retention.ts";
 import type { Store } from "./s3.ts";
 import type { SharedSettings } from "./shared-settings.ts";
+import type { Uploads } from "./uploads.ts";
 
 const WEBHOOK_INTERVAL_MS = 5_000;
 /** This interval applies while no job is open and the feed reports nothing. */
 const IDLE_WEBHOOK_INTERVAL_MS = 60_000;
 const RETENTION_INTERVAL_MS = 10 * 60_000;
+/** If an instance of the service dies, another one waits for its uploads after this time. */
+const ADOPTION_INTERVAL_MS = 2 * 60_000;
 
 interface Dependencies {
   index: JobIndex;
   actions: JobActions;
   accounts: Accounts;
+  uploads: Uploads;
+  arrivals: Arrivals;
   settings: SharedSettings;
   store: Store;
   buckets: { results: string; cluster: string };
@@ -36,6 +44,12 @@ export function startBackgroundTasks(dependencies: Dependencies): () => void {
       await sleep(intervalMs, undefined, { signal: shutdown.signal }).catch(() => undefined);
     }
   };
+
+  const { arrivals, uploads } = dependencies;
+  void repeat(ADOPTION_INTERVAL_MS, () => arrivals.adoptAll());
+  void repeat(MIN_PAUSE_MS, () =>
+    arrivals.checkDue((upload, isOverdue) => uploads.checkArrival(upload, isOverdue)),
+  );
 
   const outbox = new Outbox(dependencies);
   let idleUntil = 0;

@@ -7,6 +7,19 @@ import type { Live } from "./records.ts";
 
 const VARIANT = new RegExp(String.raw`^#EXT-X-STREAM-INF:.*\n${LIVE_PREFIX}-v(\d+)\.m3u8\n`, "gm");
 const MEDIA_PLAYLIST = new RegExp(String.raw`^${LIVE_PREFIX}-([va])(\d)\.m3u8$`);
+const INITIALIZATION_SEGMENT = /^[va]\d(\.\d+)?\.mp4$/;
+const MEDIA_SEGMENT = new RegExp(String.raw`^${LIVE_PREFIX}-[va]\d-(\d+)\.m4s$`);
+
+/**
+ * Whether a player of the live window can need this file. The broadcast's other intermediate files
+ * include its rows, and video that only the archive may show. RFC 8216 keeps a segment available
+ * for the duration of one playlist after it has left that.
+ */
+export function isLiveMedia(name: string, live: Live): boolean {
+  const number = MEDIA_SEGMENT.exec(name)?.[1];
+  if (number === undefined) return INITIALIZATION_SEGMENT.test(name);
+  return Number(number) >= live.first - live.segments.length - 1;
+}
 
 /** The last segment of a broadcast is the only one without video. */
 export function hasEnded(live: Live): boolean {
@@ -23,8 +36,8 @@ export function filterMasterPlaylist(stored: string, live: Live): string | undef
 
 /** Makes a playlist one of its stream, which the stream's next broadcast continues. */
 export interface Succession {
-  /** The address of the broadcast's files, relative to the playlist. */
-  directory: string;
+  /** The names of the broadcast's files begin with this. */
+  prefix: string;
   startUnixMs: number;
 }
 
@@ -39,7 +52,7 @@ export function buildMediaPlaylist(
   const [, kind, number] = MEDIA_PLAYLIST.exec(name) ?? [];
   if (!kind || (kind === "v" && Number(number) < live.dropped_renditions)) return undefined;
   const rendition = kind + number;
-  const directory = succession?.directory ?? "";
+  const prefix = succession?.prefix ?? "";
 
   const lines: string[] = [];
   let previousInit: string | undefined;
@@ -48,9 +61,9 @@ export function buildMediaPlaylist(
     if (!seconds) continue;
 
     const init = kind === "v" && format ? `${rendition}.${format}.mp4` : `${rendition}.mp4`;
-    if (init !== previousInit) lines.push(`#EXT-X-MAP:URI="${directory}${init}"`);
+    if (init !== previousInit) lines.push(`#EXT-X-MAP:URI="${prefix}${init}"`);
     previousInit = init;
-    const uri = `${directory}${LIVE_PREFIX}-${rendition}-${live.first + index}.m4s`;
+    const uri = `${prefix}${LIVE_PREFIX}-${rendition}-${live.first + index}.m4s`;
     lines.push(`#EXTINF:${seconds.toFixed(5)},`, uri);
   }
 

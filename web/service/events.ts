@@ -30,6 +30,7 @@ type Send = (event: string, data: unknown) => void;
 export async function streamEvents(
   context: Context,
   { index, cluster, accounts }: { index: JobIndex; cluster: ClusterWatcher; accounts: Accounts },
+  owner: string,
   authenticate: () => Promise<Caller>,
 ): Promise<Response> {
   // Hono routes HEAD requests to this handler too.
@@ -37,11 +38,10 @@ export async function streamEvents(
     context.header("allow", "GET");
     throw new ApiError(405, "method-not-allowed", "Use GET to follow the events.");
   }
-  const { owner } = await authenticate();
   const request = context.get("request");
   request.hold(streamsPerUser, owner, 1);
   const isAdmin = await accounts.isAdmin(owner);
-  const firstPage = await index.listPage(owner);
+  const firstPage = await index.listFirstPage(owner);
 
   const queue = new EventQueue();
   const { send, end } = queue;
@@ -117,7 +117,7 @@ function followJobs(index: JobIndex, user: string, initialJobs: Job[], send: Sen
   let sent = serializeJobs(initialJobs);
 
   const sendChanges = async () => {
-    const { jobs } = await index.listPage(user, undefined, CLOSED_MAX_AGE_MS);
+    const { jobs } = await index.listFirstPage(user, CLOSED_MAX_AGE_MS);
     const current = serializeJobs(jobs);
     for (const job of jobs) if (current.get(job.job) !== sent.get(job.job)) send("job", job);
     // These were deleted, or have ended, or newer jobs have taken their place.

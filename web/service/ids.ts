@@ -24,6 +24,10 @@ export function computeBroadcastJobId({ owner, stream, started_unix_ms }: Broadc
   return hashFields(["broadcast", `${owner}/${stream}`, String(started_unix_ms)]);
 }
 
+export function computeImportJobId(owner: string, request: string): string {
+  return hashFields(["import", owner, request]);
+}
+
 function hashFields(fields: string[]): string {
   return sha256(fields.join("\0")).slice(0, 20);
 }
@@ -70,4 +74,10 @@ export function encodeFileName(name: string): string {
     /[!'()*~]/g,
     (character) => `%${character.charCodeAt(0).toString(16).toUpperCase()}`,
   );
+}
+
+/** Writes JSON that an HTTP header leaves as it is. S3 collapses spaces, and decodes after `=?`. */
+export function encodeMetadata(metadata: Record<string, string>): string {
+  const escape = (unit: string) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`;
+  return JSON.stringify(metadata).replace(/[^ -~]|(?<= ) |(?<==)\?/g, escape);
 }

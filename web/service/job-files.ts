@@ -4,7 +4,7 @@
 import path from "node:path";
 import { IMMUTABLE_MAX_AGE_MS } from "./actions.ts";
 import { ApiError } from "./api-error.ts";
-import { buildMediaPlaylist, filterMasterPlaylist } from "./broadcast.ts";
+import { buildMediaPlaylist, filterMasterPlaylist, isLiveMedia } from "./broadcast.ts";
 import type { Succession } from "./broadcast.ts";
 import type { JobIndex } from "./job-index.ts";
 import { isArtifactName, truncatePlaylist } from "./preview.ts";
@@ -18,6 +18,9 @@ import { readTrace } from "./traces.ts";
 /** A player requests all byte ranges from one URL. When it expires, the web app gets a new one. */
 const PLAYBACK_URL_SECONDS = 3600;
 const DOWNLOAD_URL_SECONDS = 5 * 60;
+
+/** Signing costs more than the rest of a request, so all viewers get one URL for this long. */
+const SIGNATURE_MAX_AGE_MS = 60_000;
 
 const TEXT_FILE_NAME = /\.(m3u8|mpd|vtt)$/;
 /**
@@ -58,6 +61,7 @@ export class JobFiles {
   readonly #bucket: string;
   /** All responses with the same playlist or subtitles share one copy of its bytes. */
   readonly #textCache = new ReadCache<Buffer[] | undefined>(16);
+  readonly #signedUrls = new ReadCache<string>(2000);
 
   constructor(store: Store, index: JobIndex, resultsBucket: string) {
     this.#store = store;
@@ -86,7 +90,7 @@ export class JobFiles {
       const text = await this.#readText(key, output.sha256);
       if (text !== undefined) return { text, contentType };
     }
-    return this.#store.signGet(this.#bucket, key, { contentType }, PLAYBACK_URL_SECONDS, origin);
+    return this.#sign(key, PLAYBACK_URL_SECONDS, origin);
   }
 
   /** Serves a playlist or a segment of a video that is still being transcoded. */
@@ -110,8 +114,8 @@ export class JobFiles {
   ): Promise<FileResponse> {
     const notFound = new ApiError(404, "live-unknown", "This broadcast has no such file now.");
     const live = job.live?.is_playable && this.#index.cachedLiveWindow(job.job);
-    if (!live || !isArtifactName(name)) throw notFound;
-    if (!name.endsWith(".m3u8")) return this.#signSegment(job, name, origin);
+    if (!live) throw notFound;
+    if (isLiveMedia(name, live)) return this.#signSegment(job, name, origin);
 
     const master = name === LIVE_MASTER_PLAYLIST && (await this.#readPlaylist(job, name));
     const text = master
@@ -122,8 +126,7 @@ export class JobFiles {
   }
 
   signArchivedTrack(key: string, origin: Origin): Promise<string> {
-    const headers = { contentType: getContentType(key) };
-    return this.#store.signGet(this.#bucket, key, headers, PLAYBACK_URL_SECONDS, origin);
+    return this.#sign(key, PLAYBACK_URL_SECONDS, origin);
   }
 
   readTrace(job: Job): Promise<Trace> {
@@ -131,9 +134,13 @@ export class JobFiles {
   }
 
   #signSegment(job: Job, name: string, origin: Origin): Promise<string> {
-    const key = keys.artifact(job.job, name);
-    const headers = { contentType: getContentType(name) };
-    return this.#store.signGet(this.#bucket, key, headers, DOWNLOAD_URL_SECONDS, origin);
+    return this.#sign(keys.artifact(job.job, name), DOWNLOAD_URL_SECONDS, origin);
+  }
+
+  #sign(key: string, seconds: number, origin: Origin): Promise<string> {
+    const headers = { contentType: getContentType(key) };
+    const sign = () => this.#store.signGet(this.#bucket, key, headers, seconds, origin);
+    return this.#signedUrls.get(`${origin} ${key}`, SIGNATURE_MAX_AGE_MS, sign);
   }
 
   async #readPlaylist(job: Job, name: string): Promise<string | undefined> {

@@ -1,27 +1,29 @@
 // Finds jobs by their markers and reads their records. Nothing here lists all jobs, and nothing is
 // read unless somebody asks.
 
+import { z } from "zod";
 import type { ZodType } from "zod";
 import type { Accounts } from "./accounts.ts";
 import { EMPTY_SERIES } from "./archive.ts";
 import type { Archive, Series } from "./archive.ts";
+import { mapConcurrently } from "./concurrency.ts";
 import { isJobId, isVisible } from "./ids.ts";
-import { computeJobId, getInputOwner, isBatchItem, isBroadcast } from "./input.ts";
+import { computeJobId, getInputOwner, getJobName, isBatchItem, isBroadcast } from "./input.ts";
 import { isFinished } from "./job-state.ts";
-import { buildJob, describeUpload, isShareValid } from "./job.ts";
+import { buildJob, describeUpload } from "./job.ts";
 import type { Records } from "./job.ts";
 import { log } from "./log.ts";
 import { listMarkerKeys, parseMarker } from "./markers.ts";
 import type { Marker } from "./markers.ts";
 import { ReadCache } from "./read-cache.ts";
-import { RecordStore, schemas } from "./record-store.ts";
+import { schemas } from "./record-store.ts";
 import { keys, SHARED } from "./records.ts";
-import type { Live, Share, Submitted } from "./records.ts";
+import type { JobSummary, Live, Submitted } from "./records.ts";
 import type { Store } from "./s3.ts";
 import type { Job, JobPage } from "./schema.ts";
+import { Shares } from "./shares.ts";
 
 export const PAGE_SIZE = 30;
-const READ_CONCURRENCY = 16;
 /** How long an open job or a listing is cached. */
 export const OPEN_MAX_AGE_MS = 700;
 /** While the feed reports new records, polling only has to find deletions and lost events. */
@@ -41,9 +43,8 @@ interface Entry extends Records {
 
 export class JobIndex {
   readonly #store: Store;
-  readonly #shares: RecordStore;
+  readonly #shares: Shares;
   readonly #buckets: Buckets;
-  readonly #accounts: Accounts;
   readonly #entries = new ReadCache<Entry | undefined>(5000);
   /** The cached keys by prefix: all of `open/`, or the first page of an owner. */
   readonly #listings = new ReadCache<string[]>(1000);
@@ -56,9 +57,8 @@ export class JobIndex {
 
   constructor(store: Store, buckets: Buckets, accounts: Accounts) {
     this.#store = store;
-    this.#shares = new RecordStore(store, buckets.cluster);
+    this.#shares = new Shares(store, buckets.cluster, accounts);
     this.#buckets = buckets;
-    this.#accounts = accounts;
   }
 
   /** Reads a job from S3, unless it was read within the last `maxAgeMs`. */
@@ -91,20 +91,15 @@ export class JobIndex {
     return { job: id, series, end: ends?.[series] ?? EMPTY_SERIES };
   }
 
-  /**
-   * Lists one page of the jobs that a user can see, newest first. `after` is the previous page's
-   * `next`. The first page also includes all open jobs.
-   */
-  async listPage(
-    user: string,
-    after?: string,
-    closedMaxAgeMs = CLOSED_MAX_AGE_MS,
-  ): Promise<JobPage> {
-    const lists = await Promise.all([user, SHARED].map((owner) => this.#listOwned(owner, after)));
-    const markers = lists.flat().flatMap((key) => parseMarker(key) ?? []);
+  /** Lists the newest jobs that a user can see, and all their open ones. */
+  async listFirstPage(user: string, closedMaxAgeMs = CLOSED_MAX_AGE_MS): Promise<JobPage> {
+    const lists = await Promise.all(
+      [user, SHARED].map((owner) => this.listOwned(owner, PAGE_SIZE + 1)),
+    );
+    const markers = lists.flat();
     markers.sort((a, b) => (a.position < b.position ? -1 : 1));
 
-    const open = after ? [] : await this.#listOpen(this.#listingMaxAgeMs());
+    const open = await this.#listOpen(this.#listingMaxAgeMs());
     const ids = new Set([
       ...markers.slice(0, PAGE_SIZE).map(({ job }) => job),
       ...open.filter((job) => isVisible(job, user)).map(({ job }) => job),
@@ -118,13 +113,39 @@ export class JobIndex {
     };
   }
 
-  /** Lists one more of an owner's markers than fit on a page, to tell whether another follows. */
-  #listOwned(owner: string, after: string | undefined): Promise<string[]> {
+  /** Lists an owner's newest markers, or those after a position. */
+  async listOwned(owner: string, limit: number, after?: string): Promise<Marker[]> {
     const prefix = keys.owned_by(owner);
-    const limit = PAGE_SIZE + 1;
     // The dot sorts after the hyphen that follows the position in a key.
-    if (after) return this.#listKeys(prefix, limit, `${prefix}${after}.`);
-    return this.#listings.get(prefix, this.#listingMaxAgeMs(), () => this.#listKeys(prefix, limit));
+    const list = () => this.#listKeys(prefix, limit, after && `${prefix}${after}.`);
+    const listed = after
+      ? list()
+      : this.#listings.get(`${prefix} ${limit}`, this.#listingMaxAgeMs(), list);
+    return (await listed).flatMap((key) => parseMarker(key) ?? []);
+  }
+
+  /** Reads only the two records that a search needs. Returns undefined if the job is deleted. */
+  async readSummary(job: string, submitted_unix_ms: number): Promise<JobSummary | undefined> {
+    const read = (key: string) => this.#store.read(this.#buckets.results, key);
+    const [submittedJson, closedJson] = await Promise.all(
+      [keys.submitted(job), keys.closed(job)].map(read),
+    );
+    if (submittedJson === undefined) return undefined;
+
+    try {
+      const submitted = parseOwn(job, schemas.Submitted, JSON.parse(submittedJson));
+      const state =
+        closedJson === undefined
+          ? "open"
+          : parseOwn(job, ClosedState, JSON.parse(closedJson)).state;
+      const { metadata } = submitted;
+      return { job, submitted_unix_ms, state, name: getJobName(submitted), metadata };
+    } catch {
+      const damaged = await this.get(job);
+      if (!damaged) return undefined;
+      const state = ClosedState.shape.state.safeParse(damaged.state).data ?? "open";
+      return { job, submitted_unix_ms, state, name: damaged.file, metadata: damaged.metadata };
+    }
   }
 
   /** Lists the jobs of all users that are open now. Their progress can be stale. */
@@ -159,12 +180,15 @@ export class JobIndex {
 
   /** Makes an upload visible at once, and returns its job, unless it is gone. It is idempotent. */
   async register(key: string, uploadMs?: number): Promise<string | undefined> {
-    const { results } = this.#buckets;
     const submission = await this.identify(key);
-    if (!submission) return undefined;
+    if (submission) await this.submit({ ...submission, upload_ms: uploadMs });
+    return submission?.job;
+  }
 
-    const record: Submitted = { ...submission, upload_ms: uploadMs };
-    const id = record.job;
+  /** Writes a job's first record and its markers, unless they exist. */
+  async submit(record: Submitted): Promise<void> {
+    const { results } = this.#buckets;
+    const { job: id, upload_ms: uploadMs } = record;
     await this.#store.putIfAbsent(results, keys.submitted(id), JSON.stringify(record));
     // The Lambda `register` may have been first, with another time.
     const stored = (await this.get(id)) && this.cachedSubmission(id);
@@ -180,7 +204,6 @@ export class JobIndex {
     // If the job is already closed, nobody else would delete the `open/` marker just written.
     if ((await this.get(id))?.closed_unix_ms) await this.#store.delete(results, [keys.open(id)]);
     this.invalidate([keys.submitted(id)]);
-    return id;
   }
 
   /** Tells the index whether `invalidate` is called for every new record from now on. */
@@ -271,7 +294,12 @@ export class JobIndex {
     }
 
     const canBeShared = (closed ?? result)?.outputs?.length || (!closed && isBroadcast(submitted));
-    const share = canBeShared ? await this.#readShare(submitted) : undefined;
+    const target = {
+      id,
+      owner: getInputOwner(submitted),
+      submittedUnixMs: submitted.submitted_unix_ms,
+    };
+    const share = canBeShared ? await this.#shares.find(target) : undefined;
     const cancelRequested = etags.has(keys.cancel(id));
     const records = { submitted, plan, result, closed, cancelRequested, share, damaged };
     return { ...records, etags, job: buildJob(records) };
@@ -292,15 +320,9 @@ export class JobIndex {
     }
     return { job, bucket, key: `${owner}/${job}`, etag: "", size, recipe: "", submitted_unix_ms };
   }
-
-  async #readShare(submitted: Submitted): Promise<Share | undefined> {
-    const share = await this.#shares.read("Share", keys.share(submitted.job));
-    if (!share || !isShareValid(share, submitted)) return undefined;
-    const isRevoked = await this.#accounts.isRevoked(getInputOwner(submitted), share.grant);
-    return isRevoked ? undefined : share;
-  }
 }
 
+const ClosedState = z.object({ job: z.string(), state: z.enum(["done", "failed", "cancelled"]) });
 const FinalResult = schemas.Closed.refine(({ state }) => state !== "processing");
 
 function parseOwn<T extends { job: string }>(id: string, schema: ZodType<T>, value: object): T {
@@ -321,20 +343,10 @@ function newestFirst(a: Job, b: Job): number {
   return b.submitted_unix_ms - a.submitted_unix_ms || a.job.localeCompare(b.job);
 }
 
-/** Calls `read` for several names at a time, and returns the jobs that exist, in any order. */
+/** Returns the jobs that exist. */
 async function readJobs(
-  names: string[],
-  read: (name: string) => Promise<Job | undefined>,
+  ids: string[],
+  read: (id: string) => Promise<Job | undefined>,
 ): Promise<Job[]> {
-  const queue = names.values();
-  const jobs: Job[] = [];
-  const drainQueue = async () => {
-    for (const name of queue) {
-      const job = await read(name);
-      if (job) jobs.push(job);
-    }
-  };
-
-  await Promise.all(Array.from({ length: READ_CONCURRENCY }, drainQueue));
-  return jobs;
+  return (await mapConcurrently(ids, read)).filter((job) => job !== undefined);
 }

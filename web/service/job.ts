@@ -1,13 +1,23 @@
 // Builds the API's view of a job from its records, which `job-index.ts` reads from S3.
 
-import path from "node:path";
 import { unescape } from "node:querystring";
+import { z } from "zod";
 import { hasEnded } from "./broadcast.ts";
-import { computeUploadJobId, encodeFileName } from "./ids.ts";
+import { computeUploadJobId, encodeFileName, encodeMetadata } from "./ids.ts";
 import type { JobSettings } from "./ids.ts";
-import { getInputOwner, isBroadcast, isUpload } from "./input.ts";
 import {
+  getInputOwner,
+  getJobName,
+  isBroadcast,
+  isFromStream,
+  isImport,
+  isUpload,
+} from "./input.ts";
+import {
+  CALLER_METADATA,
   DEFAULT_RECIPE,
+  MAX_METADATA_BYTES,
+  RETRYABLE_CODES,
   EDITS_METADATA,
   NAME_METADATA,
   RECIPE_METADATA,
@@ -16,11 +26,11 @@ import {
 import type { CatalogEntry, Closed, JobResult, Plan, Share, Submitted } from "./records.ts";
 import type { ObjectHead } from "./s3.ts";
 import { Edits } from "./schema.ts";
-import type { Job, JobState } from "./schema.ts";
+import type { Job, JobState, Metadata, NewUpload } from "./schema.ts";
+import { summarizeShare } from "./shares.ts";
 
-export function isShareValid(share: Share, job: { submitted_unix_ms: number }): boolean {
-  return share.expires_unix_ms > Date.now() && share.submitted_unix_ms === job.submitted_unix_ms;
-}
+/** S3 accepts so many bytes in the keys and values of an object's metadata. */
+const MAX_S3_METADATA_BYTES = 2000;
 
 /** Spark's errors name instances by id, address or EC2 host name, which users must not see. */
 export function maskInstances(text: string): string {
@@ -48,17 +58,19 @@ export function buildJob(records: Records): Job {
   const sheet = plannedOutputs.find(({ kind }) => kind === "contact_sheet");
   const duration = result?.video?.duration_s ?? plan?.duration_s ?? result?.audio?.duration_s;
   const damage = records.damaged.map((key) => `The record ${key} is damaged.`);
+  const destination = isImport(submitted) ? submitted.destination : undefined;
+  const failureCode = result?.state === "failed" ? (result.reason_code ?? "bug") : undefined;
 
   return {
     job: id,
     owner: getInputOwner(submitted),
     state: getState(records),
-    file: isUpload(submitted)
-      ? (submitted.file_name ?? path.posix.basename(submitted.key))
-      : submitted.title,
-    bytes: isUpload(submitted) ? submitted.size : null,
+    file: getJobName(submitted),
+    bytes: getInputBytes(submitted),
     recipe: submitted.recipe,
     edits: parseEdits(submitted),
+    metadata: submitted.metadata ?? {},
+    destination: destination ? `s3://${destination.bucket}/${destination.prefix}` : null,
     submitted_unix_ms: submitted.submitted_unix_ms,
     closed_unix_ms: closed?.closed_unix_ms ?? null,
     duration_s: duration ?? null,
@@ -69,7 +81,7 @@ export function buildJob(records: Records): Job {
     live: getLiveStatus(records),
     is_audio_only: Boolean(result?.audio && !result.video),
     is_broadcast: isBroadcast(submitted),
-    stream: isUpload(submitted) ? null : submitted.stream,
+    stream: isFromStream(submitted) ? submitted.stream : null,
     archive: result?.archive?.video.part
       ? { end_unix_ms: result.archive.video.unix_ms, rows: listRowsNames(plan) }
       : null,
@@ -81,7 +93,8 @@ export function buildJob(records: Records): Job {
     })),
     cancel_requested: records.cancelRequested && !closed,
     reason: [maskInstances(result?.reason ?? ""), ...damage].join(" ").trim() || null,
-    reason_code: running?.reason_code ?? null,
+    reason_code: failureCode ?? running?.reason_code ?? null,
+    is_retryable: failureCode ? RETRYABLE_CODES.includes(failureCode) : null,
     warnings: (result?.warnings ?? []).map(({ code, message }) => ({
       code,
       message: maskInstances(message),
@@ -91,15 +104,17 @@ export function buildJob(records: Records): Job {
       const kind = plannedOutputs.find((planned) => planned.name === name)?.kind ?? null;
       return { name, kind, bytes, sha256, part_bytes, content_type, language };
     }),
-    share: share
-      ? { path: `/watch/${id}/${share.secret}`, expires_unix_ms: share.expires_unix_ms }
-      : null,
-    // A shorter video may have fewer frames than the sheet has tiles.
+    share: summarizeShare(id, share),
     contact_sheet:
-      sheet && duration && duration >= 1
+      sheet && duration
         ? { name: sheet.name, columns: sheet.columns ?? 1, rows: sheet.rows ?? 1 }
         : null,
   };
+}
+
+function getInputBytes(submitted: Submitted): number | null {
+  if (isImport(submitted)) return submitted.source.size;
+  return isUpload(submitted) ? submitted.size : null;
 }
 
 function listRowsNames(plan: Plan | undefined): string[] {
@@ -128,18 +143,37 @@ function getState({ plan, result, closed }: Records): JobState {
 }
 
 export function buildUploadMetadata(
-  name: string,
+  { name, edits = {}, metadata = {} }: Pick<NewUpload, "name" | "edits" | "metadata">,
   recipe: CatalogEntry,
-  edits: Edits,
 ): Record<string, string> {
-  const metadata = {
-    [NAME_METADATA]: encodeFileName(name),
+  const entries: Record<string, string> = {
     [RECIPE_METADATA]: recipe.name,
     [RECIPE_VERSION_METADATA]: recipe.version,
   };
-  return Object.keys(edits).length
-    ? { ...metadata, [EDITS_METADATA]: JSON.stringify(edits) }
-    : metadata;
+  if (Object.keys(edits).length) entries[EDITS_METADATA] = JSON.stringify(edits);
+  if (Object.keys(metadata).length) entries[CALLER_METADATA] = encodeMetadata(metadata);
+
+  const usedBytes = [NAME_METADATA, ...Object.entries(entries).flat()].join("").length;
+  return { ...entries, [NAME_METADATA]: shortenFileName(name, MAX_S3_METADATA_BYTES - usedBytes) };
+}
+
+/** Returns the encoded name. One that is too long keeps its end, because of the extension. */
+function shortenFileName(name: string, maxBytes: number): string {
+  let characters = [...name];
+  while (encodeFileName(characters.join("")).length > maxBytes) {
+    characters = characters.slice(Math.ceil(characters.length / 10));
+  }
+  return encodeFileName(characters.join(""));
+}
+
+/** Any S3 client can have written it, and a label is no reason to refuse a video. */
+function parseMetadata(json = ""): Metadata | undefined {
+  if (json.length > MAX_METADATA_BYTES) return undefined;
+  try {
+    return z.record(z.string(), z.string()).parse(JSON.parse(json));
+  } catch {
+    return undefined;
+  }
 }
 
 /**
@@ -170,6 +204,7 @@ export function describeUpload(bucket: string, key: string, head: ObjectHead): S
     recipe,
     recipe_version: metadata[RECIPE_VERSION_METADATA] || undefined,
     edits,
+    metadata: parseMetadata(metadata[CALLER_METADATA]),
     submitted_unix_ms: Date.now(),
   };
 }

@@ -6,21 +6,26 @@ import { Accounts } from "./accounts.ts";
 import { JobActions } from "./actions.ts";
 import { createApp } from "./app.ts";
 import { Parts } from "./archive.ts";
+import { Arrivals } from "./arrivals.ts";
 import { readAssets } from "./assets.ts";
 import { startBackgroundTasks } from "./background.ts";
 import { ClusterWatcher } from "./cluster.ts";
 import { Feed } from "./feed.ts";
+import { Imports } from "./imports.ts";
 import { JobFiles } from "./job-files.ts";
 import { JobIndex } from "./job-index.ts";
+import { Links } from "./links.ts";
 import { log } from "./log.ts";
 import { Quota } from "./quota.ts";
 import { listAvailableRecipes } from "./recipes.ts";
 import { RecordStore } from "./record-store.ts";
 import { Rows } from "./rows.ts";
 import { Store } from "./s3.ts";
+import { JobSearch } from "./search.ts";
 import { readSettings, SettingsError } from "./settings.ts";
 import type { Settings } from "./settings.ts";
 import { SharedSettings } from "./shared-settings.ts";
+import { Shares } from "./shares.ts";
 import { Signer } from "./signer.ts";
 import { StreamContent } from "./stream-content.ts";
 import { Streams } from "./streams.ts";
@@ -57,16 +62,23 @@ const feed = new Feed(
 );
 const sharedSettings = new SharedSettings(store, buckets.cluster);
 const quota = new Quota({ store, index, accounts, settings: sharedSettings, buckets });
-const actions = new JobActions({ store, index, accounts, quota, buckets });
+const imports = new Imports({ store, index, accounts, quota, buckets });
+const actions = new JobActions({ store, index, accounts, quota, imports, buckets });
+const arrivals = new Arrivals(store, buckets.cluster);
+const uploads = new Uploads(store, index, quota, arrivals, buckets.uploads);
 const files = new JobFiles(store, index, buckets.results);
 const parts = new Parts(store, buckets.results);
 const rows = new Rows(store, index, parts, buckets.results);
 const streams = new Streams(store, buckets.cluster, sharedSettings, accounts);
+const shares = new Shares(store, buckets.cluster, accounts);
 let isStopping = false;
 
 const app = createApp({
   index,
-  uploads: new Uploads(store, index, quota, buckets.uploads),
+  search: new JobSearch(store, index, buckets.cluster),
+  uploads,
+  imports,
+  links: new Links({ shares, index, actions, streams }),
   watermarks: new Watermarks(store, buckets.results),
   actions,
   files,
@@ -94,6 +106,8 @@ const stopBackground = startBackgroundTasks({
   index,
   actions,
   accounts,
+  uploads,
+  arrivals,
   settings: sharedSettings,
   store,
   buckets,

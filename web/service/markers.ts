@@ -5,6 +5,9 @@ import { getInputOwner, isBroadcast, isUpload } from "./input.ts";
 import { keys, LAST_UNIX_MS } from "./records.ts";
 import type { Submitted } from "./records.ts";
 
+/** A marker can be written this long after its time. */
+export const MARKER_DELAY_MS = 5 * 60_000;
+
 /** A key in `newest/`, `owners/`, `streams/`, `output-sizes/` or `deleted-retries/`. */
 export interface Marker {
   key: string;

@@ -1,10 +1,11 @@
-// Limits the memory that open requests hold. A rate limit cannot do that, because the client
-// decides how slowly it sends a request and reads the response.
+// Limits the rate of requests, and the memory that open ones hold, because the client decides how
+// slowly it sends a request and reads the response. The viewers of share links have limits of their
+// own, so that no audience can keep users from signing in.
 
 import type { Socket } from "node:net";
 import type { HttpBindings } from "@hono/node-server";
 import type { Context, MiddlewareHandler } from "hono";
-import { Capacity } from "./limiter.ts";
+import { Capacity, RateLimiter } from "./limiter.ts";
 import { getClientAddress } from "./proxies.ts";
 
 declare module "hono" {
@@ -27,6 +28,13 @@ const clientMemory = new Capacity(16 * MIB);
 const totalMemory = new Capacity(400 * MIB);
 /** Anonymous requests get only a part of the total, so that users keep the rest. */
 const anonymousMemory = new Capacity(200 * MIB);
+/** Viewers take nothing from the total above. */
+const viewerMemory = new Capacity(200 * MIB);
+/** An upload needs a request for each part, and a player one for each segment. */
+const addressLimiter = new RateLimiter(2000, 100);
+/** All viewers together leave CPU time for everybody else. */
+const viewerLimiter = new RateLimiter(4000, 1000);
+const linkLimiter = new RateLimiter(2000, 500);
 /** How many requests of each connection wait for their response. */
 const pendingRequests = new WeakMap<Socket, number>();
 
@@ -36,10 +44,12 @@ export class OpenRequest {
   readonly closed: Promise<void>;
   readonly #clients: string[];
   readonly #releases: (() => void)[] = [];
+  readonly #isViewer: boolean;
   #isAnonymous = true;
 
-  constructor(address: string, closed: Promise<void>) {
-    this.#clients = [`address ${address}`];
+  constructor(address: string, closed: Promise<void>, isViewer = false) {
+    this.#clients = [formatClientKey(address, isViewer)];
+    this.#isViewer = isViewer;
     this.closed = closed;
   }
 
@@ -50,12 +60,12 @@ export class OpenRequest {
 
   holdMemory(bytes: number): void {
     for (const client of this.#clients) this.hold(clientMemory, client, bytes);
-    this.hold(totalMemory, "", bytes);
+    this.hold(this.#isViewer ? viewerMemory : totalMemory, "", bytes);
   }
 
   /** Holds memory for a body or a response, with which the client can keep the request open. */
   holdContent(bytes: number): void {
-    if (this.#isAnonymous) this.hold(anonymousMemory, "", REQUEST_BYTES + bytes);
+    if (this.#isAnonymous && !this.#isViewer) this.hold(anonymousMemory, "", REQUEST_BYTES + bytes);
     this.holdMemory(bytes);
   }
 
@@ -91,8 +101,38 @@ export const limitPipelining: MiddlewareHandler = async (context, next) => {
   return next();
 };
 
+function isFromViewer({ req: { path } }: Context): boolean {
+  return path.startsWith("/api/shared/") || path.startsWith("/watch/");
+}
+
+/** An audience can have the address of a user, as in a school. */
+function formatClientKey(address: string, isViewer: boolean): string {
+  return `${isViewer ? "viewer" : "address"} ${address}`;
+}
+
+export const limitRequestRate: MiddlewareHandler = (context, next) => {
+  const isViewer = isFromViewer(context);
+  addressLimiter.take(formatClientKey(getClientAddress(context), isViewer));
+  if (isViewer) viewerLimiter.take("");
+  return next();
+};
+
+/** What one link asks for beyond its half does not count against the other links. */
+export function limitLinkRate(id: string): void {
+  try {
+    linkLimiter.take(id);
+  } catch (error) {
+    viewerLimiter.refund("");
+    throw error;
+  }
+}
+
 export const limitOpenRequests: MiddlewareHandler = async (context, next) => {
-  const request = new OpenRequest(getClientAddress(context), waitForClose(context));
+  const request = new OpenRequest(
+    getClientAddress(context),
+    waitForClose(context),
+    isFromViewer(context),
+  );
   context.set("request", request);
   try {
     request.holdMemory(REQUEST_BYTES);

@@ -6,15 +6,13 @@
 
 import { isFinished } from "./job-state.ts";
 import type { JobIndex } from "./job-index.ts";
+import { MARKER_DELAY_MS } from "./markers.ts";
 import { RecordStore } from "./record-store.ts";
 import { keys } from "./records.ts";
 import type { WebhookSettings } from "./records.ts";
 import type { Store } from "./s3.ts";
-import type { Job } from "./schema.ts";
-import { isStalled, RETRY_WINDOW_MS, Webhook } from "./webhook.ts";
+import { RETRY_WINDOW_MS, Webhook } from "./webhook.ts";
 
-/** A marker can be written this long after its time. Later ones are found while they are open. */
-const MARKER_DELAY_MS = 5 * 60_000;
 /** Limits the search after the webhook was turned off for a long time. */
 const LOOK_BACK_MS = 7 * RETRY_WINDOW_MS;
 
@@ -33,8 +31,6 @@ export class Outbox {
   readonly #waiting = new Map<string, number>();
   /** The markers after `#sinceUnixMs` that the last pass has seen. */
   #seen = new Set<string>();
-  /** For each stalled job, the Unix time in ms before which its message needs no new attempt. */
-  readonly #stalled = new Map<string, number>();
   #savedCheckpoint = "";
 
   constructor(dependencies: Dependencies) {
@@ -51,27 +47,19 @@ export class Outbox {
     for (const [id, dueUnixMs] of this.#waiting) {
       if (dueUnixMs > Date.now()) continue;
       const job = await this.#index.getRecent(id);
+      const retryUnixMs = job && (await this.#webhook.deliver(job, settings));
       if (job && !isFinished(job)) {
         hasOpenJobs = true;
-        if (isStalled(job)) await this.#reportStall(job, settings);
-        continue;
+      } else if (retryUnixMs) {
+        this.#waiting.set(id, retryUnixMs);
+      } else {
+        this.#waiting.delete(id);
+        this.#webhook.forget(id);
       }
-
-      this.#stalled.delete(id);
-      const retryUnixMs = job && (await this.#webhook.deliver(job, settings));
-      if (retryUnixMs) this.#waiting.set(id, retryUnixMs);
-      else this.#waiting.delete(id);
     }
 
     await this.#saveCheckpoint();
     return { hasOpenJobs };
-  }
-
-  async #reportStall(job: Job, settings: WebhookSettings): Promise<void> {
-    const dueUnixMs = this.#stalled.get(job.job) ?? 0;
-    if (dueUnixMs > Date.now()) return;
-    const retryUnixMs = await this.#webhook.deliver(job, settings);
-    this.#stalled.set(job.job, retryUnixMs ?? Infinity);
   }
 
   async #saveCheckpoint(): Promise<void> {

@@ -77,11 +77,19 @@ export class Quota {
     return dropExpired(await this.#records.read("Reservations", keys.reservations(owner)));
   }
 
-  /** Throws an `ApiError` if the owner would exceed a limit. */
-  async reserve(owner: string, request: Omit<Reservation, "expires_unix_ms">): Promise<void> {
+  /**
+   * Returns the key's reservation, which may be an earlier one. Throws an `ApiError` if the owner
+   * would exceed a limit.
+   */
+  async reserve(
+    owner: string,
+    request: Omit<Reservation, "expires_unix_ms">,
+  ): Promise<Reservation> {
     const { limits } = await this.#dependencies.settings.read();
     const quota = await this.readQuotaBytes(owner);
-    await this.#updateReservations(owner, async (reservations) => {
+    const isRequested = ({ key }: Reservation) => key === request.key;
+    const stored = await this.#updateReservations(owner, async (reservations) => {
+      if (reservations.some(isRequested)) return reservations;
       let usage = await this.#computeUsage(owner, reservations);
       const isLimitedRetry = quota !== null && !request.upload_id;
       const sumDeleted = () => (isLimitedRetry ? this.#sumDeletedRetries(owner, quota) : 0);
@@ -106,7 +114,7 @@ export class Quota {
       if (unfinished.length >= limits.open_uploads) {
         const problem = `You have ${unfinished.length} unfinished uploads.`;
         const advice = "Finish one, or discard them in the menu.";
-        throw new ApiError(409, "too-many-uploads", `${problem} ${advice}`);
+        throw new ApiError(409, "too-many-uploads", `${problem} ${advice}`, RETRY_AFTER_S);
       }
 
       const allOpenJobs = await this.#dependencies.index.listOpen();
@@ -118,6 +126,7 @@ export class Quota {
       }
       return [...unfinished, { ...request, expires_unix_ms: Date.now() + RESERVATION_TTL_MS }];
     });
+    return stored.reservations.find(isRequested)!;
   }
 
   /** Call it after the job is registered, or after its upload was aborted. */

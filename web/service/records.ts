@@ -15,6 +15,10 @@ export const RECIPE_METADATA = "vp-recipe";
 export const RECIPE_VERSION_METADATA = "vp-recipe-version";
 export const EDITS_METADATA = "vp-edits";
 export const NAME_METADATA = "vp-name";
+export const CALLER_METADATA = "vp-metadata";
+export const MAX_METADATA_BYTES = 800;
+export const RETRYABLE_CODES = ["unavailable", "bug"];
+export const MAX_UNSAVED_JOBS = 50;
 export const RETRY_PREFIX = "retry-";
 export const BACKUP_DAYS = 30;
 export const LIVE_MASTER_PLAYLIST = "live.m3u8";
@@ -150,7 +154,7 @@ export interface Closed {
   // A sentence for the user: why the job failed, was cancelled or makes no progress. For a job
   // that is done, it joins the messages of the `warnings`.
   reason?: string | null;
-  // The code is set while `reason` says why the job makes no progress.
+  // The code is set if `reason` says why the job has failed or makes no progress.
   reason_code?: ReasonCode | null;
   state: State;
   // What has become of each track of an upload. It is set together with the `outputs`.
@@ -179,6 +183,17 @@ export interface FailedAttempt {
   worker?: string | null;
 }
 
+// One object in an operator's own bucket, which an administrator has submitted. Unlike an item of
+// a batch, it is an ordinary job of its owner. vp only reads the object.
+export interface Import {
+  // The outputs are delivered to this directory, instead of being kept.
+  destination?: Location | null;
+  owner: string;
+  // Tells this submission from others of the same object.
+  request: string;
+  source: Upload;
+}
+
 export interface Interval {
   from_unix_ms: number;
   // This is exclusive.
@@ -191,9 +206,9 @@ export interface Interval {
 export type JobId =
   string;
 
-// The input of a job. The variants have no field in common, so their JSON needs no tag.
+// The input of a job. Each variant has a field of its own, so their JSON needs no tag.
 export type JobInput =
-  Upload | Broadcast;
+  Upload | Broadcast | Import;
 
 // The record `result.json`: the state of the job, and its outputs.
 export interface JobResult {
@@ -219,7 +234,7 @@ export interface JobResult {
   // A sentence for the user: why the job failed, was cancelled or makes no progress. For a job
   // that is done, it joins the messages of the `warnings`.
   reason?: string | null;
-  // The code is set while `reason` says why the job makes no progress.
+  // The code is set if `reason` says why the job has failed or makes no progress.
   reason_code?: ReasonCode | null;
   state: State;
   // What has become of each track of an upload. It is set together with the `outputs`.
@@ -293,7 +308,7 @@ export interface Period {
 export interface Plan {
   // Only the job of a batch's item has this.
   batch?: PlannedBatch | null;
-  // The directory to which the outputs of a batch's item are delivered.
+  // The directory to which the outputs of a batch's item or an import are delivered.
   destination?: Location | null;
   // The duration is unknown for a broadcast, and for an upload that was not probed.
   duration_s?: number | null;
@@ -372,9 +387,12 @@ export interface PlannedUpload {
   object: Upload;
 }
 
-// Why a job makes no progress. Code branches on this, and people read the job's `reason`.
+// Why a job makes no progress or has failed. Code branches on this, and people read its `reason`.
 export type ReasonCode =
-  "no_worker" | "failing" | "queued" | "slow" | "unplanned" | "unclosed" | "held" | "bug";
+  "no_worker" | "failing" | "queued" | "slow" |
+  "unplanned" | "unclosed" | "held" | "bug" |
+  "bad_input" | "bad_recipe" | "function_failed" | "crashed" |
+  "exhausted" | "unavailable";
 
 // For how long a stream keeps its archive.
 export interface Retention {
@@ -438,12 +456,13 @@ export type State =
 
 // The record `submitted.json`, with which a job begins. The uploading client, the Lambda
 // `register` or live ingest writes it.
-export type Submitted = (Upload | Broadcast) & {
+export type Submitted = (Upload | Broadcast | Import) & {
   // The edits as JSON, byte for byte as in the upload's metadata, because the id covers them.
   edits?: string | null;
   // The name that the uploader gave the file, of which the key keeps only safe characters.
   file_name?: string | null;
   job: JobId;
+  metadata?: Record<string, string>;
   recipe: string;
   // Without a version, the job gets the one that is current when it is planned.
   recipe_version?: string | null;
@@ -499,21 +518,8 @@ export interface VideoSummary {
 
 // The kind of a warning. Code branches on this, and people read the message.
 export type WarningCode =
-  "truncated" |
-  "damaged_track" |
-  "damaged_timestamps" |
-  "programs_left_out" |
-  "video_left_out" |
-  "audio_left_out" |
-  "subtitles_left_out" |
-  "too_many_tracks" |
-  "channels_guessed" |
-  "dolby_vision" |
-  "alpha_ignored" |
-  "closed_captions_lost" |
-  "loudness_missed" |
-  "no_captions" |
-  "live_input_lost" |
-  "not_recorded" |
-  "function_failed" |
-  "leftover_files";
+  "truncated" | "damaged_track" | "damaged_timestamps" | "programs_left_out" |
+  "video_left_out" | "audio_left_out" | "subtitles_left_out" | "too_many_tracks" |
+  "channels_guessed" | "dolby_vision" | "alpha_ignored" | "closed_captions_lost" |
+  "loudness_missed" | "no_captions" | "live_input_lost" | "not_recorded" |
+  "function_failed" | "leftover_files";

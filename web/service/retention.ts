@@ -39,7 +39,7 @@ export class Retention {
     const prefix = keys.owned_by(owner);
     const keepMs = days * DAY_MS;
     // Zero days mean that the user was removed together with their videos.
-    if (days === 0) await actions.removeWatermarks(owner);
+    if (days === 0) await actions.removeOwnerData(owner);
 
     let nextCheckUnixMs = Date.now() + DAY_MS;
     const startAfter = prefix + computeRank(Math.max(0, nextCheckUnixMs - keepMs));

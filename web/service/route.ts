@@ -1,57 +1,85 @@
 // What an API route is, and what its handler can use.
 
+import type { Context } from "hono";
 import { z } from "zod";
 import type { Accounts, Caller } from "./accounts.ts";
 import type { JobActions } from "./actions.ts";
 import type { AuditedRequest } from "./audit.ts";
 import type { ClusterWatcher } from "./cluster.ts";
+import type { Imports } from "./imports.ts";
 import type { FileResponse, JobFiles } from "./job-files.ts";
 import type { JobIndex } from "./job-index.ts";
+import type { Links } from "./links.ts";
 import type { Quota } from "./quota.ts";
 import type { CatalogEntry } from "./records.ts";
 import type { Rows } from "./rows.ts";
 import type { Origin } from "./s3.ts";
+import type { JobSearch } from "./search.ts";
+import type { SharedSettings } from "./shared-settings.ts";
 import type { StreamContent } from "./stream-content.ts";
 import type { Streams } from "./streams.ts";
 import type { Tokens } from "./tokens.ts";
 import type { Uploads } from "./uploads.ts";
 import type { Watermarks } from "./watermarks.ts";
 
-export interface ApiRequest<Body> extends Caller {
+export interface ApiRequest<Query = unknown, Body = unknown> extends Caller {
   /** Returns a parameter of the path. */
   parameter: (name: string) => string;
-  /** Returns a parameter of the query string. */
-  query: (name: string) => string | undefined;
+  query: Query;
+  body: Body;
+  /** A digest of the caller, their `Idempotency-Key` and the body, if that header is set. */
+  requestDigest: string | undefined;
   /** Counts what the handler keeps while it waits. It throws if the client holds too much. */
   holdMemory: (bytes: number) => void;
-  body: Body;
+  /** The web app's origin, as the caller sees it. */
+  origin: string;
   s3Origin: Origin;
   audit: AuditedRequest;
+  context: Context;
 }
 
-export interface Route {
+/**
+ * Who may call a route: any `user` with a token or a cookie, only a signed-in person (`session`),
+ * everybody (`public`), or everybody who has the `link` in its path.
+ */
+export type Access = "user" | "session" | "public" | "link";
+
+/** The schema of a JSON response, or a `FileResponse`, or a stream of server-sent events. */
+type ResponseKind = z.ZodType | "file" | "events";
+
+/** What validates a request, and also describes it in the OpenAPI document. */
+interface Operation<Query, Body, Result> {
+  /** Generated clients name their method after this. */
+  id: string;
   method: "GET" | "POST" | "DELETE";
   path: string;
   summary: string;
-  body: z.ZodType | undefined;
-  /** The schema of the JSON response, or "file" if `handle` returns a `FileResponse`. */
-  response: z.ZodType | "file";
-  /** Whether the route refuses API tokens, so that only a signed-in person can use it. */
-  requiresSession?: boolean;
-  /** Whether the route works without any sign-in. */
-  isPublic?: boolean;
-  handle: (request: ApiRequest<never>) => Promise<unknown>;
+  /** The default is `user`. */
+  access?: Access;
+  query?: Query;
+  body?: Body;
+  /** Whether a request with the same `Idempotency-Key` and body returns the first one's result. */
+  isRepeatable?: boolean;
+  response: Result;
+}
+
+export interface Route extends Operation<z.ZodObject, z.ZodType, ResponseKind> {
+  handle: (request: ApiRequest<never, never>) => Promise<unknown>;
 }
 
 export interface Services {
   index: JobIndex;
+  search: JobSearch;
   uploads: Uploads;
+  imports: Imports;
   actions: JobActions;
   files: JobFiles;
+  links: Links;
   rows: Rows;
   recipes: () => Promise<CatalogEntry[]>;
   cluster: ClusterWatcher;
   accounts: Accounts;
+  settings: SharedSettings;
   quota: Quota;
   tokens: Tokens;
   streams: Streams;
@@ -59,20 +87,29 @@ export interface Services {
   watermarks: Watermarks;
 }
 
-/** Lets the compiler check `handle` against the schemas of the body and the response. */
+type ResultOf<Kind> = Kind extends z.ZodType
+  ? z.infer<Kind>
+  : Kind extends "file"
+    ? FileResponse
+    : Response;
+
+/** Lets the compiler check `handle` against the schemas of the request and the response. */
 export function defineRoute<
+  Result extends ResponseKind,
+  Query extends z.ZodObject = z.ZodObject<{}>,
   Body extends z.ZodType = z.ZodUndefined,
-  Result extends z.ZodType | "file" = "file",
 >(
-  method: Route["method"],
-  path: string,
-  summary: string,
-  schemas: { body?: Body; response: Result },
-  handle: (
-    request: ApiRequest<z.infer<Body>>,
-  ) => Promise<Result extends z.ZodType ? z.infer<Result> : FileResponse>,
+  operation: Operation<Query, Body, Result>,
+  handle: (request: ApiRequest<z.infer<Query>, z.infer<Body>>) => Promise<ResultOf<Result>>,
 ): Route {
-  return { method, path, summary, body: schemas.body, response: schemas.response, handle };
+  return { ...operation, handle };
 }
 
-export const Empty = z.object({});
+/** Players and CDNs add parameters of their own to these addresses. */
+export function isPlayback({ response, access }: Route): boolean {
+  return response === "file" || access === "link";
+}
+
+export const DownloadQuery = z.object({
+  download: z.string().optional().describe("with any value, a browser saves the file"),
+});

@@ -44,7 +44,7 @@ interface FoundRow {
 export interface RowsRequest {
   /** A cursor, or `latest`. Without it, the oldest rows come first. */
   after: string | undefined;
-  fromS?: string | undefined;
+  fromS?: number | undefined;
   /** Without a cursor, a broadcast's rows begin shortly before this time. */
   sinceUnixMs?: number;
   holdMemory: (bytes: number) => void;
@@ -74,8 +74,7 @@ export class Rows {
   }
 
   async read(job: Job, name: string, request: RowsRequest): Promise<RowsPage> {
-    const { after, sinceUnixMs } = request;
-    const fromS = request.fromS === undefined ? undefined : parseTime(request.fromS);
+    const { after, fromS, sinceUnixMs } = request;
     let cursor = after === "latest" ? after : parseCursor(after ?? "0");
 
     const output = job.outputs.find((output) => output.name === name && output.kind === "rows");
@@ -102,7 +101,7 @@ export class Rows {
     const hasFailed = job.state === "failed" || job.state === "cancelled";
     const message = hasFailed
       ? "This video has ended without a result, so it has no rows."
-      : "This video has no such rows. Use the name of an output of the kind `rows`.";
+      : "This video has no such rows. Use the name of an output of the kind rows.";
     throw new ApiError(404, "rows-unknown", message);
   }
 
@@ -290,12 +289,6 @@ function placeSegments(sizes: Map<number, number>, known: Segment): Segment[] {
     segments.push({ number: last.number + 1, start: last.start + sizes.get(last.number)! });
   }
   return segments;
-}
-
-function parseTime(text: string): number {
-  const timeS = Number(text);
-  if (Number.isFinite(timeS)) return timeS;
-  throw new ApiError(400, "bad-request", "from_s: expected a number of seconds.");
 }
 
 function parseCursor(text: string): Cursor {

@@ -1,4 +1,4 @@
-// The S3 client. Only this file imports the AWS SDK.
+// The S3 client. Only this file and credentials.ts import the AWS SDK.
 
 import type { Readable } from "node:stream";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -18,8 +18,8 @@ import {
   UploadPartCommand,
   UploadPartCopyCommand,
 } from "@aws-sdk/client-s3";
-import { defaultProvider } from "@aws-sdk/credential-provider-node";
 import { getSignedUrl } from "@aws-sdk/s3-request-presigner";
+import { createCredentialProvider } from "./credentials.ts";
 
 /** S3 lists or deletes at most so many objects in one request. */
 const PAGE_KEYS = 1000;
@@ -94,9 +94,7 @@ export class Store {
     const client = new S3Client({
       region: this.#options.region,
       requestHandler: { connectionTimeout: SILENCE_TIMEOUT_MS, socketTimeout: silenceMs },
-      // The metadata service is slow on a busy machine, so the default of one attempt within a
-      // second is not enough.
-      credentials: defaultProvider({ timeout: 5000, maxRetries: 3 }),
+      credentials: createCredentialProvider(),
       ...(endpoint ? { endpoint, forcePathStyle: true } : {}),
       // By default the checksum of an empty body becomes part of each presigned URL, so strict
       // servers would refuse the real part.
@@ -161,6 +159,18 @@ export class Store {
       }
       token = page.IsTruncated ? page.NextContinuationToken : undefined;
     } while (token && remaining > 0);
+  }
+
+  /** Looks an object up without reading it. A bucket that is missing or refuses has no objects. */
+  async findListed(bucket: string, key: string): Promise<ListedObject | undefined> {
+    try {
+      const [first] = await this.list(bucket, key, { limit: 1 });
+      return first?.key === key ? first : undefined;
+    } catch (error) {
+      // 301 means that the bucket is in another region.
+      if ([301, 403, 404].includes(getHttpStatus(error) ?? 0)) return undefined;
+      throw error;
+    }
   }
 
   /** Returns undefined if the object does not exist. */
@@ -321,13 +331,14 @@ export class Store {
     key: string,
     contentType: string,
     metadata: Record<string, string>,
+    needsChecksums: boolean,
   ): Promise<string> {
     const input = {
       Bucket: bucket,
       Key: key,
       ContentType: contentType,
       Metadata: metadata,
-      ChecksumAlgorithm: "CRC32" as const,
+      ChecksumAlgorithm: needsChecksums ? ("CRC32" as const) : undefined,
     };
     const response = await this.#client.send(new CreateMultipartUploadCommand(input));
     if (!response.UploadId) throw new Error("S3 returned no upload id");
@@ -342,7 +353,7 @@ export class Store {
     bucket: string,
     key: string,
     uploadId: string,
-    part: { number: number; bytes: number; crc32: string },
+    part: { number: number; bytes: number; crc32?: string },
     expiresInS: number,
     origin: Origin,
   ): Promise<string> {

@@ -1,11 +1,39 @@
 // The schemas of the API's requests and responses. The browser code imports only their types.
+// Each export appears under its name in the OpenAPI document.
 
 import { z } from "zod";
 import { schemas } from "./record-store.ts";
-import { LAST_UNIX_MS, MAX_STREAM_NAME_CHARACTERS } from "./records.ts";
+import { encodeMetadata } from "./ids.ts";
+import {
+  DEFAULT_RECIPE,
+  LAST_UNIX_MS,
+  MAX_METADATA_BYTES,
+  MAX_STREAM_NAME_CHARACTERS,
+  MIN_PASSWORD_CHARACTERS,
+} from "./records.ts";
 import { POSITIONS } from "./watermark-positions.ts";
 
+export * from "./cluster-schema.ts";
+
 const unixMs = z.number().int().describe("Unix time in milliseconds");
+
+export const Empty = z.strictObject({});
+
+export const Metadata = z
+  .record(z.string(), z.string())
+  .refine(
+    (metadata) => Object.keys(metadata).every((key) => /^[\w.-]+$/.test(key)),
+    "a key has only letters, digits, _, . and -",
+  )
+  .refine(
+    (metadata) => Object.values(metadata).every((value) => value.isWellFormed()),
+    "expected valid Unicode",
+  )
+  .refine(
+    (metadata) => encodeMetadata(metadata).length <= MAX_METADATA_BYTES,
+    `expected at most ${MAX_METADATA_BYTES} bytes as JSON in ASCII`,
+  )
+  .describe(`your own labels, such as an id: at most ${MAX_METADATA_BYTES} bytes as JSON`);
 
 export const Output = z.object({
   name: z.string(),
@@ -45,7 +73,7 @@ export const Edits = z.strictObject({
     .optional(),
 });
 
-export const NewWatermark = z.object({ png: z.base64().describe("at most 1 MB, in Base64") });
+export const NewWatermark = z.strictObject({ png: z.base64().describe("at most 1 MB, in Base64") });
 export const Watermark = z.object({
   image: z.string().describe("the image's id for edits, valid for 90 days"),
 });
@@ -60,6 +88,30 @@ export const JobState = z.enum([
   "cancelled",
 ]);
 
+export const ReasonCode = z.enum([
+  ...(["no_worker", "failing", "queued", "slow", "unplanned", "unclosed", "held", "bug"] as const),
+  ...([
+    "bad_input",
+    "bad_recipe",
+    "function_failed",
+    "crashed",
+    "exhausted",
+    "unavailable",
+  ] as const),
+]);
+
+export const JobWarning = z.object({ code: z.string(), message: z.string() });
+
+export const FailedAttempt = z.object({
+  task: z.string(),
+  attempt: z.number().describe("counts the runs of this task, from 1"),
+  reason: z.string(),
+});
+
+export const ContactSheet = z
+  .object({ name: z.string(), columns: z.number(), rows: z.number() })
+  .describe("an image with evenly spaced frames, with 4 pixels around each");
+
 export const Job = z.object({
   job: z.string().describe("20 hex digits"),
   owner: z.string(),
@@ -68,6 +120,11 @@ export const Job = z.object({
   bytes: z.number().nullable().describe("size of the upload; null for a broadcast"),
   recipe: z.string(),
   edits: Edits.describe("the edits of this job, without those of its recipe"),
+  metadata: z.record(z.string(), z.string()).describe("your own labels"),
+  destination: z
+    .string()
+    .nullable()
+    .describe("the S3 directory that gets its outputs, which vp then does not keep"),
   submitted_unix_ms: unixMs,
   closed_unix_ms: unixMs.nullable(),
   duration_s: z.number().nullable().describe("duration of the video"),
@@ -112,19 +169,14 @@ export const Job = z.object({
     .nullable()
     .describe("set once a broadcast has archived something"),
   failed_attempts: z
-    .array(
-      z.object({
-        task: z.string(),
-        attempt: z.number().describe("counts the runs of this task, from 1"),
-        reason: z.string(),
-      }),
-    )
+    .array(FailedAttempt)
     .describe("the newest ones, oldest first. A job that is done can have some too"),
   cancel_requested: z.boolean(),
-  reason_code: z
-    .enum(["no_worker", "failing", "queued", "slow", "unplanned", "unclosed", "held", "bug"])
+  reason_code: ReasonCode.nullable().describe("why the job has failed or makes no progress"),
+  is_retryable: z
+    .boolean()
     .nullable()
-    .describe("why the job makes no progress, as a code for scripts"),
+    .describe("whether a retry can help. Null unless the job has failed"),
   reason: z
     .string()
     .nullable()
@@ -133,29 +185,79 @@ export const Job = z.object({
         "done, or with outputs: a warning about the result. failed, cancelled: why",
     ),
   warnings: z
-    .array(z.object({ code: z.string(), message: z.string() }))
+    .array(JobWarning)
     .describe("what the outputs lack, and what vp had to guess. `reason` joins the messages"),
   outputs: z.array(Output).describe("a job that is processing has them while it makes captions"),
   share: z
-    .object({ path: z.string(), expires_unix_ms: unixMs })
+    .object({ path: z.string(), expires_unix_ms: unixMs.nullable() })
     .nullable()
-    .describe("the link with which anybody can watch the video"),
-  contact_sheet: z
-    .object({ name: z.string(), columns: z.number(), rows: z.number() })
+    .describe("set if the job has a link and can be played. GET share has its addresses"),
+  contact_sheet: ContactSheet.nullable(),
+});
+
+export const NewLink = z.strictObject({
+  days: z
+    .number()
+    .int()
+    .min(1)
+    .max(36_500)
     .nullable()
-    .describe("an image with evenly spaced frames, with 4 pixels around each"),
+    .optional()
+    .describe(
+      "it expires after this time, or never if null. " +
+        "By default an existing link keeps its expiry, and a new one has none",
+    ),
+});
+
+export const NewStreamLink = NewLink.extend({
+  includes_archive: z
+    .boolean()
+    .optional()
+    .describe("viewers can also play the archive. A new link shows only the live video"),
+});
+
+export const Link = z.object({
+  job: z.string().nullable(),
+  stream: z.string().nullable(),
+  name: z.string().describe("the name of the video or the stream"),
+  expires_unix_ms: unixMs.nullable(),
+  player_url: z.string().describe("a page that plays it, also in an iframe"),
+  hls_url: z.string().nullable().describe("null until the job has such an output"),
+  mp4_url: z.string().nullable(),
+  poster_url: z.string().nullable(),
+  archive_url: z
+    .string()
+    .nullable()
+    .describe("HLS of the archive, if it is included. Replace {from} and {to} by Unix times in ms"),
+});
+
+export const LinkPage = z.object({
+  links: z.array(Link),
+  next: z.string().nullable().describe("`?after=NEXT` gives more links. Null: there are none"),
 });
 
 /** What anybody with the link can see. */
 export const SharedVideo = z.object({
   file: z.string(),
   duration_s: z.number().nullable(),
-  outputs: z.array(Output),
-  contact_sheet: Job.shape.contact_sheet,
-  reason: z.string().nullable().describe("a warning about the result"),
-  live: Job.shape.live,
-  is_final: z.boolean().describe("false: a recording or captions are still to come"),
-  expires_unix_ms: unixMs,
+  outputs: z.array(Output).describe("only video, audio, images and captions"),
+  contact_sheet: ContactSheet.nullable(),
+  live: z
+    .object({
+      is_playable: z.boolean().describe("it can be played from live/live.m3u8"),
+      has_ended: z.boolean(),
+    })
+    .nullable()
+    .describe("set while a broadcast runs"),
+  is_stream: z.boolean().describe("the link shows whichever broadcast of a stream runs"),
+  includes_archive: z.boolean().describe("archive/FROM/TO/archive.m3u8 can be played"),
+  is_final: z.boolean().describe("false: outputs or broadcasts may still come"),
+  expires_unix_ms: unixMs.nullable(),
+});
+
+export const Revocation = z.object({
+  are_links_kept: z.boolean().describe("false: its share links and stream keys have ended too"),
+  message: z.string().describe("says so to a person"),
 });
 
 export const Recipe = z.object({
@@ -184,7 +286,26 @@ export const Me = z.object({
     .describe("a video is deleted this many days after its job ended. Null: never"),
 });
 
-export const NewToken = z.object({
+export const SignIn = z.union([
+  z.strictObject({ user: z.string().max(100), password: z.string().max(1000) }),
+  z.strictObject({ token: z.string().max(200).describe("a one-time token of `vpctl dev up`") }),
+]);
+
+export const Session = z.object({
+  user: z.string().nullable(),
+  provider: z.string().nullable().describe("the name of the OpenID provider, if there is one"),
+});
+
+export const NewPassword = z.strictObject({
+  current: z.string().max(1000),
+  password: z
+    .string()
+    .min(MIN_PASSWORD_CHARACTERS, `A password has at least ${MIN_PASSWORD_CHARACTERS} characters.`)
+    .max(1000),
+  keep_links: z.boolean().default(false).describe("your share links and stream keys stay valid"),
+});
+
+export const NewToken = z.strictObject({
   name: z.string().trim().min(1).max(100).describe("what the token is for"),
   days: z.number().int().min(1).max(90).default(90).describe("how long it is valid"),
 });
@@ -200,7 +321,7 @@ export const TokenWithSecret = Token.extend({
   token: z.string().describe("shown only now. Send it as `Authorization: Bearer TOKEN`"),
 });
 
-export const NewStream = z.object({
+export const NewStream = z.strictObject({
   ...schemas.StreamOptions.shape,
   name: z
     .string()
@@ -217,6 +338,7 @@ export const Stream = z.object({
   id: z.string(),
   ...schemas.StreamOptions.shape,
   created_unix_ms: unixMs,
+  share: Job.shape.share.describe("set if the stream has a link"),
   notice: schemas.Notice.nullable().describe("the last thing that happened to a publisher"),
 });
 
@@ -234,7 +356,7 @@ export const StreamWithKey = z.object({
   srt: z.string().describe("the SRT URL with the secret passphrase, which is shown only now"),
 });
 
-export const NewExport = z.object({
+export const NewExport = z.strictObject({
   from_unix_ms: unixMs.min(0).max(LAST_UNIX_MS),
   to_unix_ms: unixMs.min(0).max(LAST_UNIX_MS),
 });
@@ -245,24 +367,49 @@ export const JobPage = z.object({
   next: z.string().nullable().describe("`?after=NEXT` gives older jobs. Null: there are none"),
 });
 
-export const NewUpload = z.object({
+const JobSettings = z.strictObject({
+  recipe: z.string().max(64).default(DEFAULT_RECIPE),
+  edits: Edits.optional(),
+  metadata: Metadata.optional(),
+});
+
+export const NewUpload = JobSettings.extend({
   name: z.string().min(1).max(1000).describe("name of the file"),
-  bytes: z.number().int().min(0),
-  type: z.string().max(200).default("").describe("content type, as the browser knows it"),
-  recipe: z.string().max(64),
-  edits: Edits.default({}),
+  bytes: z.number().int().min(0).describe("its exact size"),
+  type: z.string().max(200).default("").describe("its content type"),
+  multipart: z
+    .boolean()
+    .default(false)
+    .describe("it is sent in parts, which can be resumed. A file above 5 GB must be"),
+});
+
+export const NewImport = JobSettings.extend({
+  source: z.string().max(1100).describe("s3://BUCKET/KEY, within `batch_sources`"),
+  destination: z
+    .string()
+    .max(900)
+    .optional()
+    .describe("s3://BUCKET/PREFIX/, within `batch_destinations`. Without it, vp keeps the outputs"),
 });
 
 export const Upload = z.object({
   upload: z.string().describe("names this upload in further calls"),
+  url: z
+    .string()
+    .nullable()
+    .describe(
+      "PUT the file here within an hour. Null if it is sent in parts, or has arrived already",
+    ),
   part_bytes: z.number().describe("size of every part but the last"),
+  job: z.string().nullable().describe("set if this repeats a request whose file has arrived"),
 });
 
 export const UploadedParts = z.object({
   parts: z.array(z.object({ number: z.number(), bytes: z.number() })),
+  job: z.string().nullable().describe("set once the upload is complete"),
 });
 
-export const PartRequest = z.object({
+export const PartRequest = z.strictObject({
   number: z.number().int().min(1).max(10_000),
   crc32: z
     .string()
@@ -278,78 +425,49 @@ export const PartUrl = z.object({
 
 export const JobReference = z.object({ job: z.string() });
 
-export const Instance = z.object({
-  instance: z.string().describe("id in EC2"),
-  name: z.string().describe("the beginning of the id"),
-  state: z.enum(["running", "draining", "leaving", "failed"]),
-  is_leader: z.boolean().describe("the leader of the coordinators runs here"),
-  slots: z
-    .array(
-      z.object({
-        name: z.string(),
-        service: z.string().describe("the name without its number, or `kubernetes` for its parts"),
-        is_kubernetes: z.boolean().describe("it is a part of Kubernetes"),
-        healthy: z.boolean(),
-      }),
-    )
-    .describe("what runs here"),
-});
-
-export const Change = z.object({
-  unix_ms: unixMs,
-  subject: z.string().describe("a slot, an instance, a group or a coordinator"),
-  text: z.string().describe("the rest of the sentence"),
-});
-
-const Workers = z.object({
-  ready: z.number().int(),
-  unhealthy: z.number().int().describe("they have booted, but do not serve"),
-  booting: z.number().int().describe("requested or started, and not ready yet"),
-  leaving: z.number().int().describe("they finish their tasks first"),
-  min: z.number().int(),
-  max: z.number().int(),
-});
-
-const Alarm = z.object({
-  code: z.string().describe("`vpctl alarms runbook CODE` says what to do"),
-  subject: z.string(),
-  text: z.string(),
-});
-
-/** What every user may know about the cluster. */
-export const Health = z.object({
-  written_unix_ms: unixMs.describe("when the coordinators wrote this"),
-  jobs_blocked: z.string().nullable().describe("why no job makes progress; null: jobs can"),
-  is_current: z.boolean().describe("false: the coordinators have not written for a while"),
-  health: z.enum(["healthy", "degraded", "no_tolerance", "quorum_lost"]),
-});
-
-/** What administrators see. */
-export const Cluster = Health.extend({
-  alarms: z.array(Alarm).describe("causes come before their effects"),
-  reasons: z.array(z.string()).describe("why it is not healthy, the most serious first"),
-  tolerates: z.number().int().describe("instances that can fail at the same time without downtime"),
-  instances: z.number().int().describe("instances that run"),
-  workers: Workers.nullable().describe("null: vp does not manage their number"),
-  zones: z.array(
-    z.object({
-      name: z.string(),
-      instances: z.array(Instance),
-      more: z.number().int().describe("instances that are not listed"),
-    }),
-  ),
-  changes: z.array(Change).describe("newest first"),
-});
-
-export const ClusterHistory = schemas.History.describe(
-  "By each minute's Unix time in milliseconds: the peak of waiting work and of ready workers, " +
-    "which is null if unknown, and the failures of nodes, processes and jobs.",
-);
-
 export const ErrorBody = z.object({
   code: z.string(),
   error: z.string().describe("a sentence for a person"),
+  is_retryable: z.boolean().describe("the same request can succeed later"),
 });
+
+const createMessage = <Type extends string, Data extends z.ZodType>(
+  types: [Type, ...Type[]],
+  data: Data,
+) => z.object({ type: z.enum(types), timestamp: z.iso.datetime(), data });
+
+export const JobMessage = createMessage(
+  ["job.done", "job.failed", "job.cancelled", "job.stalled"],
+  Job.pick({
+    job: true,
+    owner: true,
+    state: true,
+    file: true,
+    recipe: true,
+    metadata: true,
+    stream: true,
+    destination: true,
+    reason: true,
+    reason_code: true,
+    is_retryable: true,
+    warnings: true,
+    duration_s: true,
+    cpu_s: true,
+    submitted_unix_ms: true,
+    closed_unix_ms: true,
+    outputs: true,
+  }),
+);
+
+export const StreamMessage = createMessage(
+  ["stream.started", "stream.ended"],
+  z.object({
+    stream: z.string(),
+    name: z.string(),
+    owner: z.string(),
+    job: z.string().describe("the job of this broadcast, which later has its recording"),
+  }),
+);
 
 export type Edits = z.infer<typeof Edits>;
 export type Watermark = z.infer<typeof Watermark>;
@@ -372,11 +490,12 @@ export type Upload = z.infer<typeof Upload>;
 export type UploadedParts = z.infer<typeof UploadedParts>;
 export type PartUrl = z.infer<typeof PartUrl>;
 export type JobReference = z.infer<typeof JobReference>;
-export type Instance = z.infer<typeof Instance>;
-export type Change = z.infer<typeof Change>;
-export type Workers = z.infer<typeof Workers>;
-export type Cluster = z.infer<typeof Cluster>;
-export type Alarm = z.infer<typeof Alarm>;
-export type Health = z.infer<typeof Health>;
-export type ClusterHistory = z.infer<typeof ClusterHistory>;
 export type ErrorBody = z.infer<typeof ErrorBody>;
+export type Metadata = z.infer<typeof Metadata>;
+export type NewImport = z.infer<typeof NewImport>;
+export type NewStreamLink = z.infer<typeof NewStreamLink>;
+export type Link = z.infer<typeof Link>;
+export type LinkPage = z.infer<typeof LinkPage>;
+export type Revocation = z.infer<typeof Revocation>;
+export type JobMessage = z.infer<typeof JobMessage>;
+export type StreamMessage = z.infer<typeof StreamMessage>;

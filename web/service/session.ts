@@ -1,4 +1,4 @@
-// Authenticates requests, and serves the routes for signing in and out.
+// Authenticates requests, and serves the routes for sessions, passwords and tokens.
 
 import type { Context, Hono } from "hono";
 import { deleteCookie, getCookie, setCookie } from "hono/cookie";
@@ -8,28 +8,34 @@ import { ApiError } from "./api-error.ts";
 import { RateLimiter } from "./limiter.ts";
 import * as oidc from "./oidc.ts";
 import { getClientAddress, getOrigin, isSecure } from "./proxies.ts";
-import { MIN_PASSWORD_CHARACTERS } from "./records.ts";
 import type { OidcSettings } from "./records.ts";
-import { readBody } from "./request-body.ts";
+import { defineRoute } from "./route.ts";
+import type { Route, Services } from "./route.ts";
+import {
+  Empty,
+  NewPassword,
+  NewToken,
+  Revocation,
+  Session as SessionBody,
+  SignIn,
+  Token,
+  TokenWithSecret,
+} from "./schema.ts";
 import type { SharedSettings } from "./shared-settings.ts";
 import type { Tokens } from "./tokens.ts";
 
 const SIGNED_OUT = "You are signed out. Sign in again: running uploads continue.";
-const SHORT_PASSWORD = `A password has at least ${MIN_PASSWORD_CHARACTERS} characters.`;
 const INVALID_TOKEN =
   "This token is not valid, or has expired. Create a new one in the web app's menu.";
 
 /** A person has this long to sign in at the OpenID provider. */
 const OIDC_SIGN_IN_SECONDS = 600;
 
-const SignIn = z.union([
-  z.object({ user: z.string().max(100), password: z.string().max(1000) }),
-  z.object({ token: z.string().max(200) }),
-]);
-
-const NewPassword = z.object({
-  current: z.string().max(1000),
-  password: z.string().min(MIN_PASSWORD_CHARACTERS, SHORT_PASSWORD).max(1000),
+const KeepLinksQuery = z.strictObject({
+  keep_links: z
+    .boolean()
+    .default(false)
+    .describe("its share links and stream keys stay valid, as when you rotate a token"),
 });
 
 export interface AuthServices {
@@ -38,14 +44,8 @@ export interface AuthServices {
   settings: SharedSettings;
 }
 
-/** Limits requests per address. An upload needs one per part, and a player one per segment. */
-const requestLimiter = new RateLimiter(2000, 100);
 /** Limits failed sign-ins per address. */
 const signInLimiter = new RateLimiter(30, 0.5);
-
-export function limitRequestRate(context: Context): void {
-  requestLimiter.take(getClientAddress(context));
-}
 
 /** The token that a script sends instead of a cookie. Browsers do not add it by themselves. */
 export function getBearerToken(request: Request): string | undefined {
@@ -82,9 +82,7 @@ async function checkToken(
 ): Promise<Caller> {
   const caller = await tokens.find(token, skipsCache);
   const isValid =
-    caller &&
-    (await accounts.canSignIn(caller.owner, skipsCache)) &&
-    !(await accounts.isRevoked(caller.owner, { epoch: caller.grant.epoch }));
+    caller && (await accounts.isCurrent(caller.owner, caller.grant.epoch, skipsCache));
   if (!isValid) throw new ApiError(401, "token-invalid", INVALID_TOKEN);
   return caller;
 }
@@ -120,50 +118,154 @@ function clearCookie(context: Context, name: string): void {
   });
 }
 
-export function addSessionRoutes(app: Hono, services: AuthServices): void {
-  const { accounts, tokens, settings } = services;
-  app.get("/api/session", async (context) => {
-    const caller = await accounts.authenticate(getCookie(context, getCookieName(context)));
-    const user = caller?.owner ?? null;
-    return context.json({ user, provider: (await settings.find())?.oidc?.name ?? null });
+export function defineSessionRoutes({ accounts, tokens, settings, links }: Services): Route[] {
+  const path = "/api/session";
+  const describe = async (user: string | undefined) => ({
+    user: user ?? null,
+    provider: (await settings.find())?.oidc?.name ?? null,
   });
 
-  app.post("/api/session", async (context) => {
-    const address = getClientAddress(context);
-    signInLimiter.take(address);
-    const body = await readBody(context, SignIn);
-    context.get("audit").details["method"] = "token" in body ? "link" : "password";
-    const session =
-      "token" in body
-        ? await accounts.signInWithToken(body.token)
-        : await signInWithPassword(context, accounts, body.user, body.password);
-    signInLimiter.refund(address);
-    storeSession(context, session);
-    return context.json({ user: session.user });
-  });
+  return [
+    defineRoute(
+      {
+        id: "getSession",
+        method: "GET",
+        path,
+        summary: "Who is signed in with this cookie.",
+        access: "public",
+        response: SessionBody,
+      },
+      async ({ context }) => {
+        const caller = await accounts.authenticate(getCookie(context, getCookieName(context)));
+        return describe(caller?.owner);
+      },
+    ),
+    defineRoute(
+      {
+        id: "signIn",
+        method: "POST",
+        path,
+        summary: "Sets the cookie of a session.",
+        access: "public",
+        body: SignIn,
+        response: SessionBody,
+      },
+      async ({ context, body, audit }) => {
+        const address = getClientAddress(context);
+        signInLimiter.take(address);
+        audit.details["method"] = "token" in body ? "link" : "password";
+        const session =
+          "token" in body
+            ? await accounts.signInWithToken(body.token)
+            : await signInWithPassword(context, accounts, body.user, body.password);
+        signInLimiter.refund(address);
+        storeSession(context, session);
+        return describe(session.user);
+      },
+    ),
+    defineRoute(
+      {
+        id: "signOut",
+        method: "DELETE",
+        path,
+        summary: "Ends all your sessions.",
+        access: "public",
+        response: Empty,
+      },
+      async ({ context, audit }) => {
+        const caller = await accounts.authenticate(
+          getCookie(context, getCookieName(context)),
+          true,
+        );
+        audit.user = caller?.owner;
+        if (caller) await accounts.signOut(caller.owner);
+        clearCookie(context, "vp");
+        return {};
+      },
+    ),
+    defineRoute(
+      {
+        id: "changePassword",
+        method: "POST",
+        path: `${path}/password`,
+        summary: "Changes your password, and ends your other sessions and your tokens.",
+        access: "session",
+        body: NewPassword,
+        response: Revocation,
+      },
+      async ({ context, owner, body }) => {
+        const address = getClientAddress(context);
+        const keptTokens = body.keep_links ? await tokens.listIds(owner) : undefined;
+        storeSession(
+          context,
+          await accounts.changePassword(owner, body.current, body.password, address, keptTokens),
+        );
 
-  app.delete("/api/session", async (context) => {
-    const caller = await accounts.authenticate(getCookie(context, getCookieName(context)), true);
-    context.get("audit").user = caller?.owner;
-    if (caller) await accounts.signOut(caller.owner);
-    clearCookie(context, "vp");
-    return context.json({});
-  });
+        // The revoked tokens would otherwise stay in the user's list.
+        await tokens.revokeAll(owner);
+        links.expireAll();
+        return describeRevocation("Your password is changed. Your", body.keep_links);
+      },
+    ),
+  ];
+}
 
-  app.post("/api/session/password", async (context) => {
-    const { owner: user } = await authenticate(context, services, true);
-    const body = await readBody(context, NewPassword);
-    const address = getClientAddress(context);
-    storeSession(
-      context,
-      await accounts.changePassword(user, body.current, body.password, address),
-    );
-    // The revoked tokens would otherwise stay in the user's list.
-    await tokens.revokeAll(user);
-    return context.json({});
-  });
+/** A token cannot manage tokens, because a stolen one could then outlast its deletion. */
+export function defineTokenRoutes({ accounts, tokens, links }: Services): Route[] {
+  const path = "/api/tokens";
+  return [
+    defineRoute(
+      {
+        id: "listTokens",
+        method: "GET",
+        path,
+        summary: "Your tokens for scripts.",
+        access: "session",
+        response: z.array(Token),
+      },
+      ({ owner }) => tokens.list(owner),
+    ),
+    defineRoute(
+      {
+        id: "createToken",
+        method: "POST",
+        path,
+        summary: "Creates a token for scripts.",
+        access: "session",
+        body: NewToken,
+        response: TokenWithSecret,
+      },
+      (request) => tokens.create(request, request.body.name, request.body.days),
+    ),
+    defineRoute(
+      {
+        id: "deleteToken",
+        method: "DELETE",
+        path: `${path}/:token`,
+        summary: "Deletes a token. The share links and stream keys that it has made end too.",
+        access: "session",
+        query: KeepLinksQuery,
+        response: Revocation,
+      },
+      async ({ owner, parameter, query }) => {
+        const id = parameter("token");
+        if (!(await tokens.listIds(owner)).includes(id)) {
+          throw new ApiError(404, "token-unknown", "There is no such token.");
+        }
 
-  addOidcRoutes(app, services);
+        if (query.keep_links) await accounts.keepGrants(owner, id);
+        await tokens.revoke(owner, id);
+        links.expireAll();
+        return describeRevocation("The token is deleted. Its", query.keep_links);
+      },
+    ),
+  ];
+}
+
+function describeRevocation(beginning: string, areLinksKept: boolean): Revocation {
+  const outcome = areLinksKept ? "stay valid" : "have ended too";
+  const message = `${beginning} share links and stream keys ${outcome}.`;
+  return { are_links_kept: areLinksKept, message };
 }
 
 async function signInWithPassword(
@@ -182,7 +284,8 @@ async function signInWithPassword(
   }
 }
 
-function addOidcRoutes(app: Hono, { accounts, settings }: AuthServices): void {
+/** Only browsers follow these redirects, so they are no part of the API. */
+export function addOidcRoutes(app: Hono, { accounts, settings }: AuthServices): void {
   app.get("/api/session/oidc", (context) =>
     redirectBrowser(context, async () => {
       const { url, secrets } = await oidc.begin(

@@ -1,5 +1,7 @@
 // The video and the rows of a stream, across its broadcasts. They outlast the stream's deletion.
 
+import { z } from "zod";
+import { LIVE_MAX_AGE_MS } from "./actions.ts";
 import type { JobActions } from "./actions.ts";
 import { ApiError } from "./api-error.ts";
 import {
@@ -14,11 +16,11 @@ import type { FileResponse, JobFiles } from "./job-files.ts";
 import type { JobIndex } from "./job-index.ts";
 import type { Marker } from "./markers.ts";
 import { ReadCache } from "./read-cache.ts";
-import { keys, MAX_EXPORT_HOURS } from "./records.ts";
+import { keys, LAST_UNIX_MS, MAX_EXPORT_HOURS } from "./records.ts";
 import type { Interval } from "./records.ts";
 import type { Rows, RowsRequest } from "./rows.ts";
 import type { Origin } from "./s3.ts";
-import type { RowsPage } from "./schema.ts";
+import type { Job, RowsPage } from "./schema.ts";
 import { isStreamId, refuseUnknownStream } from "./streams.ts";
 import type { Streams } from "./streams.ts";
 
@@ -59,15 +61,23 @@ export class StreamContent {
     this.#dependencies = dependencies;
   }
 
+  async findNewestBroadcast(stream: StreamPath): Promise<Job | undefined> {
+    const newest = (await this.#listBroadcasts(stream)).at(-1);
+    // The listing can still have a broadcast that was just deleted.
+    const job = newest && (await this.#dependencies.index.get(newest.job, LIVE_MAX_AGE_MS));
+    return job?.owner === stream.owner ? job : undefined;
+  }
+
   /** Serves the HLS of the newest broadcast, with playlists that its successor continues. */
   async serveLive(stream: StreamPath, name: string, origin: Origin): Promise<FileResponse> {
-    const { actions, files } = this.#dependencies;
-    const newest = (await this.#listBroadcasts(stream)).at(-1);
-    if (!newest) throw new ApiError(404, "live-unknown", "Nobody is sending to this stream.");
+    const job = await this.findNewestBroadcast(stream);
+    if (!job) throw new ApiError(404, "live-unknown", "Nobody is sending to this stream.");
 
-    const job = await actions.getForLivePlayback(stream.owner, newest.job);
-    const directory = `../../../jobs/${job.job}/live/`;
-    return files.serveLive(job, name, origin, { directory, startUnixMs: job.submitted_unix_ms });
+    // Each broadcast numbers its segments from 0, so their names also have its id.
+    const prefix = `${job.job}.`;
+    const ownName = name.startsWith(prefix) ? name.slice(prefix.length) : name;
+    const succession = { prefix, startUnixMs: job.submitted_unix_ms };
+    return this.#dependencies.files.serveLive(job, ownName, origin, succession);
   }
 
   /** Serves a playlist of an interval, or a file that such a playlist names. */
@@ -201,6 +211,16 @@ function parseCursor(text: string): Cursor {
 function formatCursor({ job, after, sinceUnixMs }: Cursor): string {
   const since = sinceUnixMs || !job ? `s${sinceUnixMs}` : "";
   return [job, after, since].filter(Boolean).join("-");
+}
+
+/** Parses two Unix times in milliseconds from the path of a request. */
+export function parseInterval(from: string, to: string): Interval {
+  const parse = (name: string, text: string) => {
+    const { data: unixMs } = z.coerce.number().int().min(0).max(LAST_UNIX_MS).safeParse(text);
+    if (unixMs !== undefined) return unixMs;
+    throw new ApiError(400, "bad-request", `${name}: expected a Unix time in milliseconds.`);
+  };
+  return { from_unix_ms: parse("from", from), to_unix_ms: parse("to", to) };
 }
 
 function checkDuration(interval: Interval, subject: string, maxHours: number): void {

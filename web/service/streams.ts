@@ -12,6 +12,7 @@ import type { Store } from "./s3.ts";
 import { Stream } from "./schema.ts";
 import type { StreamList, StreamWithKey } from "./schema.ts";
 import type { SharedSettings } from "./shared-settings.ts";
+import { Shares, summarizeShare } from "./shares.ts";
 
 const KEY_BYTES = 16;
 
@@ -29,11 +30,13 @@ export class Streams {
   readonly #records: RecordStore;
   readonly #settings: SharedSettings;
   readonly #accounts: Accounts;
+  readonly #shares: Shares;
 
   constructor(store: Store, clusterBucket: string, settings: SharedSettings, accounts: Accounts) {
     this.#records = new RecordStore(store, clusterBucket);
     this.#settings = settings;
     this.#accounts = accounts;
+    this.#shares = new Shares(store, clusterBucket, accounts);
   }
 
   /** Lists the owner's streams, oldest first. */
@@ -44,20 +47,26 @@ export class Streams {
     return { is_on: await this.#records.has(keys.LIVE_INGEST), streams };
   }
 
+  async get(owner: string, id: string): Promise<Stream> {
+    const [stream] = isStreamId(id) ? await this.#describe(owner, id) : [];
+    return stream ?? refuseUnknownStream();
+  }
+
   async #describe(owner: string, id: string): Promise<Stream[]> {
     const key = keys.stream(owner, id);
     const stream = await this.#records.read("Stream", key, () => "damaged" as const);
     if (!stream) return [];
     if (stream === "damaged") {
       const notice = createProblem(`${key} is damaged. Delete this stream.`);
-      return [Stream.parse({ id, name: id, created_unix_ms: 0, notice })];
+      return [Stream.parse({ id, name: id, created_unix_ms: 0, share: null, notice })];
     }
 
     const notice = (await this.#accounts.isRevoked(owner, stream.grant))
       ? createProblem(STREAM_REVOKED)
       : await this.#records.read("Notice", keys.notice(owner, id));
+    const share = summarizeShare(id, await this.#shares.find({ id, owner }));
     // Parsing drops the fields that the API does not have, among them the secrets.
-    return [Stream.parse({ ...stream, id, notice: notice ?? null })];
+    return [Stream.parse({ ...stream, id, share, notice: notice ?? null })];
   }
 
   /** Returns undefined if the stream is deleted. */
@@ -92,6 +101,7 @@ export class Streams {
   async delete(owner: string, id: string): Promise<void> {
     if (!(await this.#listIds(owner)).includes(id)) refuseUnknownStream();
     await this.#records.delete([keys.stream(owner, id), keys.notice(owner, id)]);
+    await this.#shares.delete({ id, owner });
   }
 
   async #saveWithNewKey(

@@ -32,7 +32,7 @@ export class Tokens {
     name: string,
     days: number,
   ): Promise<TokenWithSecret> {
-    const ids = await this.#records.listIds(keys.api_token(user, ""));
+    const ids = await this.listIds(user);
     if (ids.length >= MAX_TOKENS) {
       throw new ApiError(
         409,
@@ -51,7 +51,7 @@ export class Tokens {
 
   /** Lists the user's tokens, newest first. */
   async list(user: string): Promise<Token[]> {
-    const ids = await this.#records.listIds(keys.api_token(user, ""));
+    const ids = await this.listIds(user);
     const tokens = await Promise.all(
       ids.map(async (id): Promise<Token[]> => {
         const token = await this.#records.read("ApiToken", keys.api_token(user, id), () => DAMAGED);
@@ -63,16 +63,17 @@ export class Tokens {
     return tokens.flat().sort((a, b) => b.created_unix_ms - a.created_unix_ms);
   }
 
+  listIds(user: string): Promise<string[]> {
+    return this.#records.listIds(keys.api_token(user, ""));
+  }
+
   async revoke(user: string, id: string): Promise<void> {
-    if (!/^[0-9a-f]{64}$/.test(id)) {
-      throw new ApiError(404, "token-unknown", "There is no such token.");
-    }
     await this.#records.delete([keys.api_token(user, id)]);
     this.#cache.expire(keys.api_token(user, id));
   }
 
   async revokeAll(user: string): Promise<void> {
-    const ids = await this.#records.listIds(keys.api_token(user, ""));
+    const ids = await this.listIds(user);
     await this.#records.delete(ids.map((id) => keys.api_token(user, id)));
   }
 

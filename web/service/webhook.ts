@@ -1,9 +1,9 @@
-// Sends a message to the administrator's address when a job has ended, and when it makes no
-// progress for the first time. Messages are signed as https://www.standardwebhooks.com specifies.
+// Sends a message to the administrator's address when a job has ended or stalls for the first time,
+// and when a broadcast begins or ends. It is signed as https://www.standardwebhooks.com specifies.
 //
-// `jobs/JOB/webhook.json` has the time of the next attempt. Then each instance of the service tries
-// to replace this object. Only one succeeds, and sends the message. If it dies, another one retries
-// after the pause. The message `job.stalled` has its own object, `webhook-stalled.json`.
+// Each message has a record in `jobs/JOB/` with the time of the next attempt. Then each instance of
+// the service tries to replace this object. Only one succeeds, and sends the message. If it dies,
+// another one retries after the pause.
 
 import { createHmac } from "node:crypto";
 import { lookup } from "node:dns";
@@ -11,13 +11,15 @@ import * as http from "node:http";
 import * as https from "node:https";
 import { isIP } from "node:net";
 import type { LookupFunction } from "node:net";
+import { isFinished } from "./job-state.ts";
 import { log } from "./log.ts";
 import { getIpFamily, parseNetworks } from "./proxies.ts";
 import { parseRecord } from "./record-store.ts";
 import { keys } from "./records.ts";
 import type { WebhookSettings } from "./records.ts";
 import type { Store } from "./s3.ts";
-import type { Job } from "./schema.ts";
+import { JobMessage } from "./schema.ts";
+import type { Job, StreamMessage } from "./schema.ts";
 
 /** Retries end after a day. */
 export const RETRY_WINDOW_MS = 24 * 3600 * 1000;
@@ -29,29 +31,52 @@ const ORDINARY_WAITS: Job["reason_code"][] = ["no_worker", "queued", "unplanned"
 /** This is three times as long as a worker may take to start by default. */
 const ORDINARY_WAIT_MS = 15 * 60_000;
 
+interface Message {
+  /** Tells the messages of one job apart, in their ids and in the names of their records. */
+  suffix: string;
+  body: JobMessage | StreamMessage;
+}
+
 export class Webhook {
   readonly #store: Store;
   readonly #results: string;
+  /** By job and suffix, the Unix time in ms before which a message needs no attempt. */
+  readonly #dueTimes = new Map<string, Map<string, number>>();
 
   constructor(store: Store, resultsBucket: string) {
     this.#store = store;
     this.#results = resultsBucket;
   }
 
-  /**
-   * Sends the message about a job that is over or stalled, if it is due. Returns when the next
-   * attempt is due, or null if there is none.
-   */
+  /** Sends a job's messages that are due. Returns when the next attempt is due, if there is one. */
   async deliver(job: Job, settings: WebhookSettings): Promise<number | null> {
-    if (!isStalled(job) && (job.closed_unix_ms ?? 0) < Date.now() - RETRY_WINDOW_MS) return null;
-    return this.#attempt(job, settings).catch((error: unknown) => {
-      log.warn("the record of a webhook cannot be read or written", { job: job.job, error });
-      return Date.now() + FIRST_RETRY_DELAY_MS;
-    });
+    if ((job.closed_unix_ms ?? Infinity) < Date.now() - RETRY_WINDOW_MS) return null;
+    const dueTimes = this.#dueTimes.get(job.job) ?? new Map<string, number>();
+    this.#dueTimes.set(job.job, dueTimes);
+
+    let nextUnixMs = Infinity;
+    for (const message of listMessages(job)) {
+      let dueUnixMs = dueTimes.get(message.suffix) ?? 0;
+      if (dueUnixMs <= Date.now()) {
+        dueUnixMs = (await this.#attempt(job, message, settings).catch(postpone(job))) ?? Infinity;
+        dueTimes.set(message.suffix, dueUnixMs);
+      }
+      nextUnixMs = Math.min(nextUnixMs, dueUnixMs);
+    }
+    return Number.isFinite(nextUnixMs) ? nextUnixMs : null;
   }
 
-  async #attempt(job: Job, settings: WebhookSettings): Promise<number | null> {
-    const key = `${keys.records(job.job)}webhook${isStalled(job) ? "-stalled" : ""}.json`;
+  /** Call it when a job needs no further message. */
+  forget(job: string): void {
+    this.#dueTimes.delete(job);
+  }
+
+  async #attempt(
+    job: Job,
+    { suffix, body }: Message,
+    settings: WebhookSettings,
+  ): Promise<number | null> {
+    const key = `${keys.records(job.job)}webhook${suffix}.json`;
     const stored = await this.#store.readVersion(this.#results, key);
     // After damage the message is sent again, because receivers must expect repetitions anyway.
     const record = stored && parseRecord("WebhookDelivery", key, stored.text);
@@ -67,8 +92,10 @@ export class Webhook {
       : await this.#store.putIfAbsent(this.#results, key, claim);
     if (!isClaimed) return next_unix_ms;
 
+    // A video that is uploaded again can get the id of a deleted job.
+    const id = `${job.job}-${job.submitted_unix_ms}${suffix}`;
     try {
-      await send(settings, getMessageId(job), buildMessage(job));
+      await send(settings, id, JSON.stringify(body));
     } catch (error) {
       log.warn("webhook failed", {
         job: job.job,
@@ -83,19 +110,10 @@ export class Webhook {
   }
 }
 
-const MESSAGE_FIELDS = [
-  "job",
-  "owner",
-  "state",
-  "file",
-  "recipe",
-  "reason",
-  "duration_s",
-  "cpu_s",
-  "submitted_unix_ms",
-  "closed_unix_ms",
-  "outputs",
-] as const satisfies (keyof Job)[];
+const postpone = (job: Job) => (error: unknown) => {
+  log.warn("the record of a webhook cannot be read or written", { job: job.job, error });
+  return Date.now() + FIRST_RETRY_DELAY_MS;
+};
 
 export function isStalled(job: Job): boolean {
   if (job.state !== "processing" || job.reason_code === null || job.outputs.length) return false;
@@ -104,16 +122,41 @@ export function isStalled(job: Job): boolean {
   return isOverdue || !ORDINARY_WAITS.includes(job.reason_code);
 }
 
-function getMessageId(job: Job): string {
-  return isStalled(job) ? `${job.job}-stalled` : job.job;
+/** Lists what a job has to announce by now, in the order in which it happened. */
+function listMessages(job: Job): Message[] {
+  const timestamp = new Date(job.closed_unix_ms ?? Date.now()).toISOString();
+  const messages = job.is_broadcast ? listStreamMessages(job, timestamp) : [];
+  if (!isFinished(job) && !isStalled(job)) return messages;
+
+  // Parsing drops the fields that a message does not have, among them the share link.
+  const type = isStalled(job) ? "job.stalled" : `job.${job.state}`;
+  const body = JobMessage.parse({ type, timestamp, data: job });
+  return [...messages, { suffix: isStalled(job) ? "-stalled" : "", body }];
 }
 
-function buildMessage(job: Job): string {
-  return JSON.stringify({
-    type: isStalled(job) ? "job.stalled" : `job.${job.state}`,
-    timestamp: new Date(job.closed_unix_ms ?? Date.now()).toISOString(),
-    data: Object.fromEntries(MESSAGE_FIELDS.map((field) => [field, job[field]])),
-  });
+function listStreamMessages(job: Job, endTimestamp: string): Message[] {
+  const { live } = job;
+  const hasEnded = !live || live.has_ended;
+  // A receiver may open the player at once. A stream that keeps no video has only rows.
+  const hasBegun =
+    hasEnded ||
+    live.is_playable ||
+    job.archive !== null ||
+    (live.rows && job.state === "processing");
+  const data = { stream: job.stream!, name: job.file, owner: job.owner, job: job.job };
+
+  const messages: Message[] = [];
+  if (hasBegun) {
+    const timestamp = new Date(job.submitted_unix_ms).toISOString();
+    messages.push({ suffix: "-started", body: { type: "stream.started", timestamp, data } });
+  }
+  if (hasEnded) {
+    messages.push({
+      suffix: "-ended",
+      body: { type: "stream.ended", timestamp: endTimestamp, data },
+    });
+  }
+  return messages;
 }
 
 /** All attempts have the same id, so that a receiver can ignore repeated messages. */

@@ -8,7 +8,7 @@ import { after, afterEach, test } from "node:test";
 import { EventQueue } from "../service/events.ts";
 import { OpenRequest } from "../service/open-requests.ts";
 import { keys } from "../service/records.ts";
-import { createApiClient } from "./support/api-client.ts";
+import { createApiClient, getSharedPath } from "./support/api-client.ts";
 import { closeJob, submitVideo } from "./support/fake-pipeline.ts";
 import { buckets, FAKE_CLOCK, startHarness, waitUntil } from "./support/harness.ts";
 
@@ -59,8 +59,8 @@ test("unsent responses count for their address until the connection is closed", 
   const { id } = await submitVideo(harness, "a.mp4", Date.now(), "bert");
   await closeJob(harness, id, "done", [{ name: "a.vtt" }]);
   await harness.put(buckets.results, keys.output(id, "a.vtt"), "a".repeat(3.9e6));
-  const { share } = (await request("POST", `/api/jobs/${id}/share`, { days: 1 })).body;
-  const path = `${share.path.replace("/watch/", "/api/shared/")}/files/a.vtt`;
+  const share = (await request("POST", `/api/jobs/${id}/share`, { days: 1 })).body;
+  const path = `${getSharedPath(share)}/files/a.vtt`;
   const readFrom = async (address: string) =>
     (await request("HEAD", path, undefined, { "x-forwarded-for": address })).status;
 
@@ -88,14 +88,16 @@ test("a connection with too many unanswered requests is closed", async () => {
   assert.ok((responses.match(/200 OK/g) ?? []).length <= 8);
 });
 
-test("anonymous clients with many addresses leave memory for users", () => {
+test("viewers leave memory for sign-ins, and anonymous clients for users", () => {
   const requests: OpenRequest[] = [];
-  const open = (user?: string) => {
-    const request = new OpenRequest(`address-${requests.length}`, Promise.resolve());
+  const open = (user?: string, isViewer = false) => {
+    const request = new OpenRequest(`address-${requests.length}`, Promise.resolve(), isViewer);
     requests.push(request);
     if (user) request.setUser(user);
     request.holdContent(4e6);
   };
+  assert.throws(() => Array.from({ length: 200 }, () => open("", true)), /Too many requests/);
+  assert.doesNotThrow(() => open());
   assert.throws(() => Array.from({ length: 200 }, () => open()), /Too many requests/);
   assert.doesNotThrow(() => open("anna"));
   for (const request of requests) request.release();

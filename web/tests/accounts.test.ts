@@ -6,7 +6,7 @@ import { request as httpRequest } from "node:http";
 import type { IncomingMessage } from "node:http";
 import { after, test } from "node:test";
 import type { StreamList } from "../service/schema.ts";
-import { createApiClient } from "./support/api-client.ts";
+import { createApiClient, getSharedPath } from "./support/api-client.ts";
 import { buildStatus } from "./support/cluster-status.ts";
 import { submitVideo } from "./support/fake-pipeline.ts";
 import { buckets, FAKE_CLOCK, followEvents, startHarness, waitUntil } from "./support/harness.ts";
@@ -150,9 +150,9 @@ test("a removed user loses sessions, tokens and links, and videos are still dele
   const clip = await submitVideo(harness, "new.mp4", Date.now() - 200_000, "gina");
   await old.finish();
   await clip.finish();
-  const { share } = await (await post(`/api/jobs/${clip.id}/share`, { days: 1 }, cookie)).json();
+  const share = await (await post(`/api/jobs/${clip.id}/share`, { days: 1 }, cookie)).json();
   const { token } = await (await post("/api/tokens", { name: "backup" }, cookie)).json();
-  const link = harness.url + share.path.replace("/watch/", "/api/shared/");
+  const link = harness.url + getSharedPath(share);
   assert.equal((await fetch(link)).status, 200);
 
   await updateUser("gina", { keep_days: 7, removed: { delete_videos: false } });
@@ -160,6 +160,7 @@ test("a removed user loses sessions, tokens and links, and videos are still dele
   assert.equal((await post("/api/session", { user: "gina", password: "gina" })).status, 403);
   assert.equal(await fetchStatus({ cookie }), 401);
   assert.equal(await fetchStatus({ authorization: `Bearer ${token}` }), 401);
+  await harness.advanceClock(2001);
   assert.equal((await fetch(link)).status, 404);
 
   const listRemainingUploads = async () => {
@@ -184,15 +185,14 @@ async function makeLinkAndKey(owner: string, headers: Record<string, string>) {
   const clip = await submitVideo(harness, "clip.mp4", Date.now(), owner);
   await clip.finish();
   const { request } = createApiClient(harness.url, "");
-  const { share } = (await request("POST", `/api/jobs/${clip.id}/share`, { days: 1 }, headers))
-    .body;
+  const share = (await request("POST", `/api/jobs/${clip.id}/share`, { days: 1 }, headers)).body;
   const { id } = (await request("POST", "/api/streams", { name: "talk" }, headers)).body;
 
   return async (cookie: string) => {
     const get = (path: string) => request("GET", path, undefined, { cookie });
     const { streams } = (await get("/api/streams")).body as StreamList;
     return {
-      link: (await get(share.path.replace("/watch/", "/api/shared/"))).status === 200,
+      link: (await get(getSharedPath(share))).status === 200,
       shownLink: (await get(`/api/jobs/${clip.id}`)).body.share !== null,
       key: streams.find((stream) => stream.id === id)?.notice === null,
     };
@@ -279,7 +279,7 @@ test("everybody can watch a video of `shared`, and nobody can change it", async 
     ["DELETE", done.id],
   ] as const;
   for (const [method, path] of calls) {
-    const response = await request(method, `/api/jobs/${path}`, { days: 1 });
+    const response = await request(method, `/api/jobs/${path}`);
     assert.deepEqual([response.status, response.body.code], [403, "not-owner"], path);
   }
   assert.equal((await request("GET", `/api/jobs/${done.id}/files/360p.mp4`)).status, 303);

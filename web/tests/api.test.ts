@@ -11,7 +11,7 @@ import { closeJob, submitVideo } from "./support/fake-pipeline.ts";
 import { hlsFixture } from "./support/fixtures.ts";
 import { buckets, FAKE_CLOCK, followEvents, startHarness, waitUntil } from "./support/harness.ts";
 
-const SMALL_UPLOAD = { name: "a.mp4", bytes: 5, recipe: "web" };
+const SMALL_UPLOAD = { name: "a.mp4", bytes: 5, multipart: true };
 
 const harness = await startHarness();
 after(() => harness.stop());
@@ -27,6 +27,7 @@ test("a file that arrives in parts becomes a job, once", async () => {
     name: "🎬 Ørsted.mov",
     bytes: 9 * 1024 ** 2,
     recipe: "360p",
+    multipart: true,
   });
   const { upload, part_bytes } = created.body;
   const bytes = crypto.getRandomValues(new Uint8Array(65536));
@@ -298,34 +299,6 @@ test("a playlist names its files relative to itself, and only its media come fro
   );
 });
 
-test("a shared video can be watched without signing in, until its owner stops it", async () => {
-  const clip = await submitVideo(harness, "wedding.mov", Date.now(), "anna");
-  assert.equal(
-    (await request("POST", `/api/jobs/${clip.id}/share`, { days: 30 })).body.code,
-    "job-open",
-  );
-
-  await clip.plan();
-  await clip.finish();
-  assert.equal((await fetchJob(clip.id)).state, "done");
-  const { share } = (await request("POST", `/api/jobs/${clip.id}/share`, { days: 30 })).body as Job;
-  const path = share!.path.replace("/watch/", "/api/shared/");
-  const nobody = { cookie: "" };
-  assert.equal((await request("GET", path, undefined, nobody)).body.file, "wedding.mov");
-  assert.equal(
-    (await fetch((await request("GET", `${path}/files/360p.mp4`, undefined, nobody)).body)).status,
-    200,
-  );
-  assert.equal(await fetchStatus("GET", `${path}x`, undefined, nobody), 404);
-  assert.equal(
-    await fetchStatus("GET", `/api/shared/${clip.id}/undefined`, undefined, nobody),
-    404,
-  );
-  assert.equal(await fetchStatus("DELETE", `/api/jobs/${clip.id}/share`), 200);
-  assert.equal(await fetchStatus("GET", path, undefined, nobody), 404);
-  assert.equal(await fetchStatus("GET", `${path}/files/360p.mp4`, undefined, nobody), 404);
-});
-
 test("the web app has a strict CSP, and the API describes itself", async () => {
   const page = await fetch(harness.url);
   const policy = page.headers.get("content-security-policy") ?? "";
@@ -335,11 +308,9 @@ test("the web app has a strict CSP, and the API describes itself", async () => {
 
   const api = (await request("GET", "/api/openapi.json")).body;
   assert.deepEqual(Object.keys(api.paths["/api/uploads/{upload}"]), ["get", "delete"]);
-  assert.equal(
-    api.paths["/api/uploads"].post.requestBody.content["application/json"].schema.properties.bytes
-      .type,
-    "integer",
-  );
+  assert.equal(api.components.schemas.NewUpload.properties.bytes.type, "integer");
+  assert.deepEqual(Object.keys(api.webhooks), ["job", "stream"]);
+  assert.deepEqual(api.servers, [{ url: harness.url }]);
 });
 
 test("the first view is small", async () => {
@@ -366,7 +337,9 @@ test("users see their own videos and those without an owner", async () => {
   const shared = await submitVideo(harness, "ours.mp4", 3, "shared");
   const bert = { cookie: await harness.createUser("bert") };
   const listVisibleIds = async (headers: Record<string, string>) =>
-    (await request("GET", "/api/jobs", undefined, headers)).body.jobs.map((job: Job) => job.job);
+    (await request("GET", "/api/jobs?limit=100", undefined, headers)).body.jobs.map(
+      (job: Job) => job.job,
+    );
   await waitUntil("the list has them", async () => {
     const ids = await listVisibleIds({});
     return ids.includes(own.id) && ids.includes(shared.id);

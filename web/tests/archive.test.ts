@@ -85,7 +85,7 @@ test("the live address has the newest broadcast, and never ends", async () => {
   assert.ok(playlist.includes(`MEDIA-SEQUENCE:${Math.floor(toUnixMs(100) / 1000)}\n`), playlist);
 
   const segment = new URL(playlist.trimEnd().split("\n").at(-1)!, response.url);
-  assert.match(segment.pathname, new RegExp(`^/api/jobs/${second.id}/live/live-v0-\\d+.m4s$`));
+  assert.match(segment.pathname, new RegExp(`/live/${second.id}.live-v0-\\d+.m4s$`));
 });
 
 test("a playlist has an interval across broadcasts, and only for the stream's owner", async () => {

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
 import { after, test } from "node:test";
 import type { AuditEntry } from "../service/records.ts";
-import { createApiClient } from "./support/api-client.ts";
+import { createApiClient, getSharedPath } from "./support/api-client.ts";
 import { submitVideo } from "./support/fake-pipeline.ts";
 import { FAKE_CLOCK, startHarness, waitUntil } from "./support/harness.ts";
 
@@ -35,11 +35,11 @@ test("the log says who shared and deleted what, and has none of their secrets", 
 
   const token = (await request("POST", "/api/tokens", { name: "ci", days: 1 })).body;
   const script = { authorization: `Bearer ${token.token}`, ...from("203.0.113.7, 192.0.2.1") };
-  const { share } = (await request("POST", `${path}/share`, { days: 7 }, script)).body;
+  const share = (await request("POST", `${path}/share`, { days: 7 }, script)).body;
   await request("GET", path);
   // An id that is percent-encoded must not escape the log.
   await request("DELETE", `/api/jobs/%${video.id.charCodeAt(0).toString(16)}${video.id.slice(1)}`);
-  await stranger.request("GET", share.path.replace("/watch", "/api/shared"));
+  await stranger.request("GET", getSharedPath(share));
   await request("DELETE", `/api/tokens/${token.token}`);
   await request("POST", "/api/session/password", { current: "anna", password: "hunter2-new" });
   await request("GET", "/api/me", undefined, script);
@@ -50,7 +50,7 @@ test("the log says who shared and deleted what, and has none of their secrets", 
     "anna tokens create ok",
     "anna jobs share ok",
     "anna jobs delete ok",
-    "- GET /api/shared/:job/:secret not-shared",
+    "- GET /api/shared/:id/:secret not-shared",
     "anna tokens delete token-unknown",
     "anna password change ok",
     "- GET /api/me token-invalid",
@@ -61,7 +61,7 @@ test("the log says who shared and deleted what, and has none of their secrets", 
     details: { job: video.id, days: "7", with_token: token.id },
   });
   assert.deepEqual(entries[3]?.details, { job: video.id, file: "talk.mp4" });
-  for (const secret of [token.token.split("~")[1], share.path.split("/").at(-1), "hunter2"]) {
+  for (const secret of [token.token.split("~")[1], share.player_url.split("/").at(-1), "hunter2"]) {
     assert.ok(!JSON.stringify(entries).includes(secret), secret);
   }
 });
@@ -92,7 +92,7 @@ test("every route of the API that changes something is recorded under a name", a
   for (const [path, operations] of Object.entries<object>(paths)) {
     for (const method of Object.keys(operations)) {
       await stranger.request(method.toUpperCase(), path);
-      const entries = (await takeEntries()).filter(({ outcome }) => outcome === "signed-out");
+      const entries = (await takeEntries()).filter(({ outcome }) => outcome !== "not-shared");
       const isChange = method !== "get" && !path.endsWith("/parts");
       assert.match(entries[0]?.action ?? "", isChange ? /^[a-z -]+$/ : /^$/, `${method} ${path}`);
     }

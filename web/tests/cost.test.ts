@@ -9,7 +9,7 @@ import { PAGE_SIZE } from "../service/job-index.ts";
 import { listMarkerKeys } from "../service/markers.ts";
 import { keys } from "../service/records.ts";
 import type { JobPage } from "../service/schema.ts";
-import { createApiClient } from "./support/api-client.ts";
+import { createApiClient, getSharedPath } from "./support/api-client.ts";
 import { submitVideo } from "./support/fake-pipeline.ts";
 import {
   buckets,
@@ -76,12 +76,12 @@ async function assertMaxRequests(limit: number, work: () => Promise<unknown>): P
 const listJobs = async (query = ""): Promise<JobPage> =>
   (await request("GET", `/api/jobs${query}`)).body;
 
-test("pages have each job once, and the first one has an old job that is open", async () => {
+test("pages have each job once, and the events also have an old job that is open", async () => {
   const open = await submitVideo(harness, "open.mp4", newest - 1000, "anna");
   const first = await listJobs();
   assert.deepEqual(
     first.jobs.map(({ job }) => job),
-    [...ids.slice(0, PAGE_SIZE), open.id],
+    ids.slice(0, PAGE_SIZE),
   );
 
   const second = await listJobs(`?after=${first.next}`);
@@ -128,7 +128,10 @@ test("the job of a batch is hidden, and is read only once", async () => {
   for (const isFirstPage of [true, false]) {
     requests = [];
     await harness.advanceClock(20_000);
-    assert.ok((await listJobs()).jobs.every((listed) => listed.job !== job));
+    const events = await followEvents(harness.url, cookie);
+    await waitUntil("the state", () => events.jobs.size);
+    events.stop();
+    assert.ok(!events.jobs.has(job));
     const wasRead = requests.some((line) => line.includes(job));
     assert.equal(wasRead, isFirstPage);
   }
@@ -157,7 +160,7 @@ function addHistory(from: number, to: number): void {
 }
 
 const begin = (bytes: number) =>
-  request("POST", "/api/uploads", { name: "a.mp4", bytes, recipe: "web" });
+  request("POST", "/api/uploads", { name: "a.mp4", bytes, multipart: true });
 const readUsedBytes = async (): Promise<number> =>
   (await request("GET", "/api/me")).body.used_bytes;
 
@@ -212,4 +215,14 @@ test("the players of a preview share their reads", async () => {
   // The cached job expires, so one of the players must read it again.
   await harness.advanceClock(1000);
   await assertMaxRequests(12, () => Promise.all(Array.from({ length: 30 }, playlist)));
+});
+
+test("the viewers of a link share their reads", async () => {
+  const clip = await submitVideo(harness, "popular.mp4", Date.now(), "anna");
+  await clip.finish();
+  const link = getSharedPath((await request("POST", `/api/jobs/${clip.id}/share`)).body);
+  await harness.advanceClock(3000);
+  const view = async () =>
+    assert.equal((await request("GET", `${link}/files/360p.mp4`)).status, 303);
+  await assertMaxRequests(3, () => Promise.all(Array.from({ length: 100 }, view)));
 });

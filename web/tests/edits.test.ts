@@ -53,7 +53,7 @@ test("wrong edits begin no upload, and a retry keeps the right ones", async () =
   const other = createApiClient(harness.url, await harness.createUser("bert"));
   const { image } = (await request("POST", "/api/watermarks", { png: png.toString("base64") }))
     .body;
-  const file = { name: "a.mp4", bytes: 1, recipe: "web" };
+  const file = { name: "a.mp4", bytes: 1, recipe: "web", multipart: true };
   for (const [requestAs, edits, code] of [
     [request, { start_s: 9, end_s: 3 }, "bad-edits"],
     [request, { speed: 2 }, "bad-request"],

@@ -47,7 +47,7 @@ const web: Client = {
   name: "the web app",
   async submit() {
     const file = { name: NAME, bytes: CONTENT.length, recipe: "hls", edits: { end_s: 5 } };
-    const { upload } = (await request("POST", "/api/uploads", file)).body;
+    const { upload } = (await request("POST", "/api/uploads", { ...file, multipart: true })).body;
     await sendPart(upload, 1, CONTENT);
     return (await request("POST", `/api/uploads/${upload}/complete`)).body.job;
   },

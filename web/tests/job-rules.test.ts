@@ -5,7 +5,9 @@ import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import {
   computeBroadcastJobId,
+  computeImportJobId,
   encodeFileName,
+  encodeMetadata,
   isRetry,
   sanitizeFileName,
 } from "../service/ids.ts";
@@ -63,5 +65,18 @@ test("a key has no characters that need encoding, and the file name comes back a
 test("a broadcast has a derived id", () => {
   for (const [owner, stream, started_unix_ms, id] of cases.broadcast_ids) {
     assert.equal(computeBroadcastJobId({ owner, stream, started_unix_ms, title: "" }), id);
+  }
+});
+
+test("an import has a derived id", () => {
+  for (const [owner, request, id] of cases.import_ids) {
+    assert.equal(computeImportJobId(owner, request), id);
+  }
+});
+
+test("metadata passes through a header unchanged", () => {
+  for (const [metadata, header] of cases.metadata) {
+    assert.equal(encodeMetadata(metadata), header);
+    assert.deepEqual(buildJob(buildRecords("a.mp4", { "vp-metadata": header })).metadata, metadata);
   }
 });

@@ -32,6 +32,7 @@ test("a live stream plays while a worker is terminated, and then its recording d
   const page = await newPage(browser);
   await page.goto(VP_WEB_URL);
   await signIn(page, VP_WEB_USER, VP_WEB_PASSWORD);
+  await page.getByRole("link", { name: "Streams" }).click();
   await page.getByRole("button", { name: "New live stream" }).click();
   await page.getByLabel("Name of the stream").fill("Concert");
   await page.getByRole("button", { name: "Create" }).click();
@@ -54,9 +55,9 @@ test("a live stream plays while a worker is terminated, and then its recording d
 
   const shared = page.waitForResponse((response) => response.url().endsWith("/share"));
   await card.getByRole("button", { name: /^Copy link/ }).click();
-  const { share } = await (await shared).json();
+  const { player_url } = await (await shared).json();
   const guest = await newPage(browser);
-  await guest.goto(new URL(share.path, VP_WEB_URL).href);
+  await guest.goto(player_url);
   await guest.getByText(/^Live\./).waitFor();
   await guest.waitForFunction(() => {
     const played = document.querySelector("video")?.played;

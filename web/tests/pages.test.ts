@@ -7,3 +7,5 @@ import "./browser/jobs.ts";
 import "./browser/cluster.ts";
 import "./browser/timeline.ts";
 import "./browser/rows.ts";
+import "./browser/library.ts";
+import "./browser/links.ts";

@@ -3,7 +3,6 @@
 import assert from "node:assert/strict";
 import { after, afterEach, test } from "node:test";
 import type { Locator, Page } from "playwright-core";
-import { PAGE_SIZE } from "../service/job-index.ts";
 import {
   findAccessibilityViolations,
   newPage,
@@ -145,17 +144,17 @@ for (const [kind, createFixture] of [
 
     const shared = page.waitForResponse((response) => response.url().endsWith("/share"));
     await card.getByRole("button", { name: /^Copy link/ }).click();
-    const { share } = await (await shared).json();
+    const { player_url } = await (await shared).json();
     await card.getByRole("button", { name: "Play talk.mov" }).click();
     await waitForPosition(card, 1);
-    // The player would close at the end of the video.
+    // It must still be playing when the captions come.
     await evaluateOnVideo(card, (video) => (video.loop = true));
     assert.deepEqual(await findAccessibilityViolations(page), []);
     const element = await card.locator(".player video").elementHandle();
 
     const guest = await newPage(browser);
-    await guest.goto(new URL(share.path, harness.url).href);
-    await guest.getByText("Shared until").waitFor();
+    await guest.goto(player_url);
+    await guest.locator("video[controls]").waitFor();
 
     await clip.finish();
     const readActiveCue = (where = page) =>
@@ -221,23 +220,4 @@ test("nothing is animated while a job waits or runs", async () => {
   await clip.report({ progress: 0.25 });
   await card.getByText("25% processed").waitFor();
   assert.deepEqual(await findAnimatedElements(page), []);
-});
-
-test("earlier videos come on request, and stay when the web app reconnects", async () => {
-  for (let index = 0; index <= PAGE_SIZE; index++) {
-    await (
-      await submitVideo(harness, `${index}.mp4`, Date.now() - 60_000 * index, "dora")
-    ).fail("No video.");
-  }
-
-  const { page, card } = await openApp("dora");
-  const more = page.getByRole("button", { name: "Show earlier videos" });
-  await more.waitFor();
-  assert.equal(await page.locator("article").count(), PAGE_SIZE);
-  await more.click();
-  await more.waitFor({ state: "detached" });
-  await harness.restart();
-  await submitVideo(harness, "new.mp4", Date.now(), "dora");
-  await card.getByText("new.mp4").waitFor();
-  assert.deepEqual([await page.locator("article").count(), await more.count()], [PAGE_SIZE + 2, 0]);
 });

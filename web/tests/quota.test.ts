@@ -16,7 +16,7 @@ after(() => harness.stop());
 async function createUser(name: string, quota?: number | null) {
   const { request, sendPart } = createApiClient(harness.url, await harness.createUser(name, quota));
   const begin = (bytes: number) =>
-    request("POST", "/api/uploads", { name: "a.mp4", bytes, recipe: "web" });
+    request("POST", "/api/uploads", { name: "a.mp4", bytes, multipart: true });
   return { request, sendPart, begin, me: async () => (await request("GET", "/api/me")).body };
 }
 
@@ -33,9 +33,7 @@ test("an upload cannot be larger than it was declared", async () => {
   const [Key, UploadId] = Buffer.from(upload, "base64url").toString().split("\n");
   const part = { Bucket: buckets.uploads, Key, UploadId, PartNumber: 1, Body: large };
   await harness.s3.send(new UploadPartCommand(part));
-  const completed = await request("POST", `/api/uploads/${upload}/complete`, {
-    bytes: large.length,
-  });
+  const completed = await request("POST", `/api/uploads/${upload}/complete`);
   assert.deepEqual([completed.status, completed.body.code], [413, "too-large"]);
   assert.equal((await request("GET", `/api/uploads/${upload}`)).status, 410);
   assert.equal((await me()).used_bytes, 0);

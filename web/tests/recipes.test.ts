@@ -31,7 +31,7 @@ test("added recipes are offered, and override shipped ones", async () => {
 });
 
 test("an upload keeps a recipe that is removed before it is complete", async () => {
-  const file = { name: "a.mp4", bytes: 5, recipe: "own" };
+  const file = { name: "a.mp4", bytes: 5, recipe: "own", multipart: true };
   await setAddedRecipes([OWN]);
   const { upload } = (await request("POST", "/api/uploads", file)).body;
   await setAddedRecipes([]);

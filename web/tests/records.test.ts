@@ -16,7 +16,7 @@ import { submitVideo } from "./support/fake-pipeline.ts";
 import { buckets, startHarness, waitUntil } from "./support/harness.ts";
 
 const ROOT = path.join(import.meta.dirname, "../..");
-const UPLOAD = { name: "a.mp4", bytes: 5, recipe: "web" };
+const UPLOAD = { name: "a.mp4", bytes: 5, recipe: "web", multipart: true };
 
 const harness = await startHarness();
 after(() => harness.stop());
@@ -106,7 +106,10 @@ test("vpctl and the web app list, rekey and delete each other's streams", async 
   assert.deepEqual(maskSecrets(await streams("replace-key", second.id)), maskSecrets(second));
 
   const listed = (await request("GET", "/api/streams")).body.streams;
-  for (const stream of listed) delete stream.created_unix_ms;
+  for (const stream of listed) {
+    delete stream.created_unix_ms;
+    delete stream.share;
+  }
   assert.equal(listed.length, 2);
   assert.deepEqual(await streams("list"), listed);
 
@@ -173,7 +176,7 @@ test("a damaged user has no access, hides no other and can be replaced", async (
   await assert.rejects(vpctl("user", "add", "dan"), /vpctl user remove dan/);
   await vpctl("user", "remove", "dan");
   await vpctl("user", "restore", "dan");
-  await signIn("dan", (await vpctlJson("user", "add", "dan")).password);
+  await signIn("dan", (await vpctlJson("user", "password", "dan")).password);
 });
 
 test("damaged links, reservations and sums are logged without content, and ignored", async () => {
@@ -261,9 +264,12 @@ test("limits follow the shared cases", async () => {
     const marker = keys.output_size(owner, "1".repeat(13), "a".repeat(20), bytes);
     await harness.put(buckets.results, marker, "");
     const { quota } = harness.createServices();
-    for (let job = 0; job < jobs; job++) await quota.reserve(owner, { key: "open", bytes: 0 });
+    for (let job = 0; job < jobs; job++) await quota.reserve(owner, { key: `${job}`, bytes: 0 });
 
-    const refusal = await quota.reserve(owner, { key: "new", bytes: 1 }).catch((error) => error);
+    const refusal = await quota.reserve(owner, { key: "new", bytes: 1 }).then(
+      () => undefined,
+      (error) => error,
+    );
     assert.equal(refusal?.code ?? refusal, codes[reached], owner);
   }
 });

@@ -60,6 +60,7 @@ test("a person uploads a video and plays the result, while the web service moves
   );
 
   await page.getByText(/\d+ instances, 1 can fail without downtime/).waitFor();
+  await page.getByRole("link", { name: "Cluster" }).click();
   await page.getByText(/i-\w+ · leader/).waitFor();
   await page
     .getByText(/web-\d became healthy on i-\w+/)

@@ -26,11 +26,13 @@ test("an upload that old pods began is completed by new ones", async () => {
   const page = await newPage(browser);
   await page.goto(VP_WEB_URL);
   await signIn(page, VP_WEB_USER, VP_WEB_PASSWORD);
+  await page.getByRole("link", { name: "Cluster" }).click();
   for (const name of ["kubernetes", "redis-1", "redis-2", "web"]) {
     await page.getByLabel("Instances in").getByText(name, { exact: true }).first().waitFor();
   }
   await page.getByText("All instances and services").click();
   await page.getByLabel("Services in").getByText("etcd-1").first().waitFor();
+  await page.getByRole("link", { name: "Videos" }).click();
 
   let replaced: Promise<void> | undefined;
   await page.route(/partNumber=/, async (route) => {

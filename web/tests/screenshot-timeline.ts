@@ -18,6 +18,7 @@ for (const colorScheme of ["light", "dark"] as const) {
   await page.goto(VP_WEB_URL);
   await signIn(page, VP_WEB_USER, VP_WEB_PASSWORD);
 
+  await page.locator("tbody a").first().click();
   const timeline = page.locator(".timeline").first();
   await timeline.getByText("Timeline").click();
   await timeline.getByText("was terminated").waitFor();

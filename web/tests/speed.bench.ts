@@ -7,10 +7,12 @@ import type { TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Browser } from "playwright-core";
 import { keys } from "../service/records.ts";
+import { createApiClient } from "./support/api-client.ts";
 import { newPage, openBrowser, readPosition, signIn } from "./support/browser.ts";
 import { buildStatus } from "./support/cluster-status.ts";
 import { submitVideo } from "./support/fake-pipeline.ts";
 import { buckets, followEvents, startHarness, waitUntil } from "./support/harness.ts";
+import { fillLibrary } from "./support/library.ts";
 import { followsFeed, startRedis } from "./support/redis.ts";
 
 const MEASURED_SECONDS = 8;
@@ -116,4 +118,27 @@ test("the web app in a browser", async (t) => {
   await page.mouse.move(0, 0);
   // The player still reloads two playlists a second.
   await testCpuUsage("while the player waits for a segment", 10);
+});
+
+test("a search among 20,000 jobs answers within a second", async (t) => {
+  const { request } = createApiClient(harness.url, await harness.createUser("carl"));
+  fillLibrary(harness, "carl", 20_000);
+  const search = async (query: string) =>
+    (await request("GET", `/api/jobs?${query}`)).body.jobs?.length;
+
+  const began = performance.now();
+  await waitUntil("the index is built", () => search("name=lesson-7.mp4"), 900_000);
+  t.diagnostic(`building the index: ${Math.round((performance.now() - began) / 1000)} s`);
+
+  // The first search of a new instance loads the index from S3.
+  await harness.restart();
+  for (const query of [
+    "name=lesson-3.mp4",
+    "state=failed",
+    "metadata=course=3&name=11",
+    "to_unix_ms=5000000",
+  ]) {
+    await sleep(1000);
+    await assertWithin(t, 1000, query, () => search(query));
+  }
 });

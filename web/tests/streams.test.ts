@@ -6,7 +6,7 @@ import { after, test } from "node:test";
 import { computeBroadcastJobId, computeUploadJobId } from "../service/ids.ts";
 import { keys } from "../service/records.ts";
 import type { Live } from "../service/records.ts";
-import { createApiClient } from "./support/api-client.ts";
+import { createApiClient, getSharedPath } from "./support/api-client.ts";
 import { buildCatalog } from "./support/catalog.ts";
 import { buckets, startHarness, waitUntil } from "./support/harness.ts";
 
@@ -131,9 +131,9 @@ test("live playlists have the segments and renditions that the driver lists", as
   assert.equal((await getAsOwner("..%2Ftasks.json")).status, 404);
   assert.equal((await ben.request("GET", `/api/jobs/${job}/live/live.m3u8`)).status, 404);
 
-  const { share } = (await anna.request("POST", `/api/jobs/${job}/share`, { days: 1 })).body;
-  const shared = share.path.replace("/watch/", "/api/shared/");
-  const expected = { is_playable: true, has_ended: true, notes: ["A note."] };
+  const share = (await anna.request("POST", `/api/jobs/${job}/share`, { days: 1 })).body;
+  const shared = getSharedPath(share);
+  const expected = { is_playable: true, has_ended: true };
   assert.deepEqual((await (await get(shared)).json()).live, expected);
   assert.equal((await get(`${shared}/live/live-v1.m3u8`)).status, 200);
   await anna.request("DELETE", `/api/jobs/${job}/share`);

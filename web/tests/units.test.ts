@@ -6,7 +6,7 @@ import { test } from "node:test";
 import { findBoxes, guessIntervalS } from "../client/boxes.ts";
 import { toRowEntry } from "../client/row-entries.ts";
 import { crc32 as nodeCrc32 } from "node:zlib";
-import { formatBytes, formatDayHeading, formatDuration, formatPosition } from "../client/format.ts";
+import { formatBytes, formatDuration, formatPosition, formatTime } from "../client/format.ts";
 import { toColumns } from "../client/history-columns.ts";
 import { summarizeCluster } from "../service/cluster.ts";
 import { buildJob, maskInstances } from "../service/job.ts";
@@ -107,10 +107,8 @@ test("numbers read as people write them", () => {
   const noon = new Date(2026, 2, 1, 12).getTime();
   const hours = (count: number) => noon - count * 3_600_000;
   assert.deepEqual(
-    [hours(1), hours(13), hours(50), hours(24 * 100)].map((unixMs) =>
-      formatDayHeading(unixMs, noon),
-    ),
-    ["Earlier today", "Yesterday", "27 February", "21 November 2025"],
+    [hours(1), hours(13), hours(50), hours(24 * 100)].map((unixMs) => formatTime(unixMs, noon)),
+    ["11:00", "28 Feb, 23:00", "27 Feb, 10:00", "21 Nov 2025"],
   );
 });
 

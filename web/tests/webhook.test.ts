@@ -6,9 +6,12 @@ import { createServer } from "node:http";
 import type { IncomingHttpHeaders } from "node:http";
 import { text } from "node:stream/consumers";
 import { after, test } from "node:test";
-import type { Job } from "../service/schema.ts";
+import type { TestContext } from "node:test";
+import { keys } from "../service/records.ts";
+import type { Job, JobMessage, StreamMessage } from "../service/schema.ts";
 import { isStalled, Webhook } from "../service/webhook.ts";
 import { createApiClient } from "./support/api-client.ts";
+import { submitBroadcast } from "./support/fake-broadcast.ts";
 import { submitVideo } from "./support/fake-pipeline.ts";
 import { buckets, findFreePort, followEvents, startHarness, waitUntil } from "./support/harness.ts";
 
@@ -122,9 +125,10 @@ test("API, live events and webhook have the reason of a stall, and a warning", a
     receiver.close();
   }
 
+  const id = `${clip.id}-${(await fetchJob(clip.id)).submitted_unix_ms}`;
   assert.deepEqual(received, [
-    `${clip.id}-stalled job.stalled No worker runs.`,
-    `${clip.id} job.done The file is cut off.`,
+    `${id}-stalled job.stalled No worker runs.`,
+    `${id} job.done The file is cut off.`,
   ]);
 });
 
@@ -166,4 +170,63 @@ test("a service that starts reports the jobs that ended while none was running",
   await harness.restart();
   await waitUntil("all messages", () => received.length >= 3);
   assert.deepEqual(received.sort(), ["newer.mp4", "short.mp4", "slow.mp4"]);
+});
+
+/** Returns a function that delivers what is due for a job, and returns its new messages. */
+async function startReceiver(t: TestContext) {
+  const received: (JobMessage | StreamMessage)[] = [];
+  const receiver = createServer(async (request, response) => {
+    received.push(JSON.parse(await text(request)));
+    response.writeHead(204).end();
+  });
+  const port = await findFreePort();
+  await new Promise<void>((resolve) => receiver.listen(port, "127.0.0.1", resolve));
+  t.after(() => receiver.close());
+
+  // The service must not deliver these messages to the receiver of an earlier test.
+  await harness.put(buckets.cluster, keys.SETTINGS, "{}");
+  await harness.restart();
+  const settings = { url: `http://127.0.0.1:${port}/`, secret: "whsec_AAAA", allow_private: true };
+  return async (id: string) => {
+    await new Webhook(harness.store, buckets.results).deliver(await fetchJob(id), settings);
+    return received.splice(0);
+  };
+}
+
+test("a message has the job's metadata, codes and warnings, and not its link", async (t) => {
+  const deliver = await startReceiver(t);
+  const warnings = [{ code: "truncated" as const, message: "The file is cut off." }];
+  for (const [reason_code, is_retryable] of [
+    ["bad_input", false],
+    ["unavailable", true],
+  ] as const) {
+    const clip = await submitVideo(harness, "a.mp4", Date.now(), "anna");
+    await harness.store.update<object>(buckets.results, keys.submitted(clip.id), (old) => ({
+      ...old,
+      metadata: { id: "42" },
+    }));
+    await clip.finish("Why.", { state: "failed", reason_code, warnings });
+    await request("POST", `/api/jobs/${clip.id}/share`);
+
+    const messages = await deliver(clip.id);
+    const data = { reason_code, is_retryable, warnings, metadata: { id: "42" } };
+    assert.partialDeepStrictEqual(messages, [{ type: "job.failed", data }]);
+    assert.doesNotMatch(JSON.stringify(messages), /watch/);
+  }
+});
+
+test("a stream's start is announced once it plays, and its end before its job's", async (t) => {
+  const deliver = await startReceiver(t);
+  const listTypes = async (id: string) => (await deliver(id)).map(({ type }) => type);
+  const broadcast = await submitBroadcast(harness, "Webinar", "anna");
+  await broadcast.plan();
+  assert.deepEqual(await listTypes(broadcast.id), []);
+
+  await broadcast.report(0, 0);
+  const data = { stream: "0123456789ab", name: "Webinar", owner: "anna", job: broadcast.id };
+  assert.partialDeepStrictEqual(await deliver(broadcast.id), [{ type: "stream.started", data }]);
+  assert.deepEqual(await listTypes(broadcast.id), []);
+
+  await broadcast.close();
+  assert.deepEqual(await listTypes(broadcast.id), ["stream.ended", "job.done"]);
 });

@@ -67,7 +67,7 @@ fn a_wrong_value_gets_its_line() {
         ("roles: {kafka: {min: 4, pref: 3}}", "roles: kafka: min 4 <= pref 3"),
         ("roles: {zookeeper: {pref: 5}}", "set zookeeper_pref_nodes"),
         ("roles: {live: {pref: 1}}", "live: true"),
-        ("operators: 192.0.2.1/32", "sequence"),
+        ("operators: 192.0.2.1/32", "expected a list"),
         ("operators: [192.0.2.1/32, 192.0.2.2]", "ADDRESS/BITS"),
         ("operators: [192.0.2.1/24]", "write 192.0.2.0/24"),
         ("operators: [192.0.2.1/32, 192.0.2.1/32]", "only once"),

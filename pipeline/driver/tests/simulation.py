@@ -170,6 +170,7 @@ class Simulation:
         plan = json.loads(self.store.objects[keys.plan(job)])
         plan["input"]["block_sha256"] = []
         plan["batch"] = {"id": "1", "following": following}
+        plan["destination"] = {"bucket": "site", "prefix": "video/"}
         self.store.objects[keys.plan(job)] = to_json(plan)
         for number in range(chunks):
             del self.store.objects[Block(job, number).key]

@@ -54,7 +54,7 @@ def test_a_recording_that_cannot_be_made_is_held_with_an_alarm_until_a_retry(tas
     attempts = len(sim.started)
     sim.run_for(300)
     assert (sim.read_result()["state"], len(sim.started)) == ("processing", attempts)
-    assert "vpctl jobs retry" in sim.alarm
+    assert "when the job is retried" in sim.alarm
 
     sim.outcomes = {"assemble": build_success(finished=FINISHED)}
     sim.store.objects[keys.retry(JOB)] = b"{}"

@@ -164,8 +164,10 @@ def test_videos_that_fail_everywhere_fail_and_harm_no_worker(
 ) -> None:
     sim = Cluster(addresses)
     sim.task_fault = lambda address: state
+    codes = {"failed": "bad_input", "fatal": "function_failed", "hung": "crashed", "broken": "bug"}
     for job in sim.add_uploads(5):
-        assert "why" in sim.run_to_end(job)["reason"]
+        result = sim.run_to_end(job)
+        assert "why" in result["reason"] and result["reason_code"] == codes.get(state, state)
     assert not sim.ever_faulty
 
 

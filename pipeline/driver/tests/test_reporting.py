@@ -1,5 +1,7 @@
 """What the claim says about a job's progress, and which stalls become alarms."""
 
+import json
+
 import pytest
 
 from fakes import JOB, OTHER_JOB
@@ -135,6 +137,18 @@ def test_each_job_and_attempt_is_counted_once() -> None:
     sim.start_driver(generation=6)
     sim.run_for(10)
     assert read_counts() == {}
+
+
+def test_a_job_that_ingest_has_failed_is_counted_and_logged_once() -> None:
+    sim = Simulation()
+    result = {"job": JOB, "state": "failed", "generation": 0, "reason": "This is no video."}
+    sim.store.objects[keys.result(JOB)] = json.dumps(result).encode()
+    sim.store.objects[keys.refused(JOB)] = b""
+    sim.run_for(30)
+
+    assert sim.driver.count_jobs()["failed"] == 1
+    assert sim.log.getvalue().count("This is no video.") == 1
+    assert not sim.store.list_names(keys.OPEN)
 
 
 def read_stall(sim: Simulation) -> tuple[int, str]:

@@ -30,7 +30,8 @@ def test_a_job_goes_through_its_stages_to_the_result() -> None:
 
     del sim.outcomes["part-1"]
     ours = {"job": JOB, "state": "done", "generation": 5, "video": None, "audio": None}
-    assert sim.run_to_end() == FINISHED | ours | {"cpu_s": 7, "reason": CUT_OFF["message"]}
+    outcome = {"cpu_s": 7, "reason": CUT_OFF["message"], "reason_code": None}
+    assert sim.run_to_end() == FINISHED | ours | outcome
     assert sim.log_messages == ["job opened", *["task done"] * 7, "job ended"]
 
     sim.run_for(20)

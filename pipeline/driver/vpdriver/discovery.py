@@ -17,6 +17,7 @@ from .event_loop import REQUEST_THREADS, EventLoop, in_thread
 from .export import ExportJob
 from .feeder import find_batch_ids
 from .job import Job, build_claim
+from .log import log
 from .objects import Store
 from .records import (
     ASSEMBLE_TASK,
@@ -43,9 +44,13 @@ REINSPECTIONS_PER_LISTING = 10
 # A flood of new jobs leaves the other threads to the jobs that already run.
 MAX_CONCURRENT_INSPECTIONS = REQUEST_THREADS // 2
 
+REFUSAL_PREFIX = keys.refused("").removeprefix(keys.OPEN)
+
 # SQS keeps the event of an upload this long (`IngestQueue` in deploy/cluster.yaml.j2).
 UNPLANNED_LIMIT_S = 14 * 24 * 3600
-NEVER_PLANNED = Ending("failed", "The upload could not be probed within 14 days. Try it again.")
+NEVER_PLANNED = Ending.from_failure(
+    "unavailable", "The upload could not be probed within 14 days. Try it again."
+)
 
 # These two tasks need only the plan, so they can replace a damaged tasks.json.
 DEFAULT_TASKS = Tasks(
@@ -62,6 +67,8 @@ class Discovery:
         self.queue: deque[str] = deque()
         # These have left the queue, and are being inspected or claimed.
         self.inspecting: set[str] = set()
+        # `ingest` has failed these jobs, and they are not counted yet.
+        self.refused_ids: set[str] = set()
         # Any thread may set this when there may be a new job.
         self.listing_requested = threading.Event()
         # The feeder waits for this, so that it makes no requests while no batch runs.
@@ -99,7 +106,25 @@ class Discovery:
                 self.listing_requested.set()
                 raise
             self._apply_listing(markers, self.loop.now)
+            self._note_refusals(markers)
             self.listed_at = now
+
+    def _note_refusals(self, markers: set[str]) -> None:
+        names = [name for name in markers if name.startswith(REFUSAL_PREFIX)]
+        job_ids = [name.removeprefix(REFUSAL_PREFIX) for name in names]
+        self.refused_ids.update(filter(str.isalnum, job_ids))
+
+    async def count_refusals(self) -> None:
+        """Counts and logs the jobs that `ingest` has failed, often before the driver saw them."""
+        while self.refused_ids:
+            job_id = min(self.refused_ids)
+            # A listing that began before the marker was deleted may have brought the job back.
+            if await in_thread(self.store.exists, keys.refused(job_id)):
+                result = await self.registry.read_claim(job_id)
+                await in_thread(self.store.delete, keys.refused(job_id))
+                self.registry.totals["failed"] += 1
+                log("job ended", job=job_id, state="failed", reason=result and result.get("reason"))
+            self.refused_ids.remove(job_id)
 
     def _is_settled(self) -> bool:
         """Whether a listing could only find new jobs, which Kafka announces anyway.

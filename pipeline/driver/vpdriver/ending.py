@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from .records import Finished, JobResult, JobWarning, State
+from .records import Finished, JobResult, JobWarning, ReasonCode, State
 
 
 @dataclass(frozen=True)
@@ -12,6 +12,11 @@ class Ending:
     state: State
     reason: str | None = None
     finished: Finished | None = None
+    code: ReasonCode | None = None
+
+    @staticmethod
+    def from_failure(code: ReasonCode, reason: str) -> Ending:
+        return Ending("failed", reason, code=code)
 
     @staticmethod
     def from_finished(finished: Finished) -> Ending:
@@ -50,6 +55,7 @@ class Ending:
             state=self.state,
             generation=generation,
             reason=self.reason,
+            reason_code=self.code,
             warnings=finished["warnings"],
             tracks=finished.get("tracks", []),
             outputs=finished["outputs"],

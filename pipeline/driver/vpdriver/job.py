@@ -15,7 +15,7 @@ from enum import Enum, auto
 
 from .ending import CANCELLED, Ending, summarize_warnings
 from .health import WorkerHealth
-from .records import Finished, JobResult, Outcome, PackRange, Plan, Task, TaskState
+from .records import Finished, JobResult, Outcome, PackRange, Plan, ReasonCode, Task, TaskState
 from .retries import Failure
 from .scheduler import NEAR_END_TASKS
 from .stalls import Stall
@@ -26,6 +26,16 @@ FAILURE_MESSAGES: dict[TaskState, str] = {
     "lost": "This video keeps crashing its worker, probably for lack of memory: {}.",
     "interrupted": "S3 has refused or interrupted a task of this video for a day: {}.",
     "broken": "A bug in vp stopped this video, please report it: {}.",
+}
+# The code of a job that has given up a task in this state.
+FAILURE_CODES: dict[TaskState, ReasonCode] = {
+    "failed": "bad_input",
+    "fatal": "function_failed",
+    "crashed": "crashed",
+    "hung": "crashed",
+    "exhausted": "exhausted",
+    "lost": "exhausted",
+    "interrupted": "unavailable",
 }
 # An outage interrupts a task again and again, so only its newest failures are kept.
 MAX_KEPT_FAILURES = 64
@@ -160,10 +170,11 @@ class Job:
     def apply_outcome(self, task_name: str, outcome: Outcome, now: float) -> None:
         """Updates the job after a task of the current stage is done or has seen a cancellation."""
         finished = outcome.get("finished")
-        # It is too late to cancel a job that has replaced files which others can see: those of a
-        # batch's destination, or the manifests to which it has added captions.
+        # It is too late to cancel a job that has replaced files which others can see: those of its
+        # destination, or the manifests to which it has added captions.
         is_last_task = finished is not None and not outcome["stages"]
-        is_too_late = is_last_task and (self.is_batch or self.early_result is not None)
+        delivers = self.plan.get("destination") is not None
+        is_too_late = is_last_task and (delivers or self.early_result is not None)
         if self.is_halted and not is_too_late:
             return
 
@@ -212,7 +223,8 @@ class Job:
         self._fail(state, reason)
 
     def _fail(self, state: TaskState, reason: str | None) -> None:
-        self.ending = Ending("failed", FAILURE_MESSAGES.get(state, "{}").format(reason))
+        message = FAILURE_MESSAGES.get(state, "{}").format(reason)
+        self.ending = Ending.from_failure(FAILURE_CODES.get(state, "bug"), message)
 
     # Input
 

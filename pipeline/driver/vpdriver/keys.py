@@ -53,6 +53,11 @@ def open(job: str) -> str:
     return f"open/{job}"
 
 
+# Tells the driver that `ingest` has failed the job. The driver counts it, and deletes this.
+def refused(job: str) -> str:
+    return f"open/refused.{job}"
+
+
 # An empty marker. `rank` falls with the time of submission, so S3 lists the newest first.
 def newest(rank: str, job: str) -> str:
     return f"newest/{rank}-{job}"
@@ -233,7 +238,7 @@ def batch_cancel(batch: str) -> str:
     return f"batch-state/{batch}/cancel"
 
 
-# Holds the `Reference` of a batch's job, until that has ended.
+# Holds the `Reference` of a batch's job until that has ended, or an import's `Submitted`.
 def reference(job: str) -> str:
     return f"references/{job}"
 

@@ -42,6 +42,7 @@ MIN_WORK = Work(MIN_TASK_COST_S, tasks=1)
 # These name coroutines. No job's id contains a space.
 FENCE_CHECK = "fence check"
 LISTING = "listing of jobs"
+REFUSALS = "counting of refusals"
 
 
 class Processor:
@@ -174,6 +175,8 @@ class Processor:
         if self.loop.can_start(LISTING):
             self.listing_started_at = now
             self.loop.start(LISTING, self.discovery.list_if_due())
+        if self.discovery.refused_ids and self.loop.can_start(REFUSALS):
+            self.loop.start(REFUSALS, self.discovery.count_refusals())
         while job_id := self.discovery.take_next():
             self.loop.start(job_id, self._inspect(job_id))
 
@@ -236,7 +239,7 @@ class Processor:
             self._suspend(job_id)
 
     async def _fail(self, job_id: str, reason: str) -> None:
-        ending = Ending("failed", reason)
+        ending = Ending.from_failure("bug", reason)
         if job := self.registry.active_jobs.get(job_id):
             job.ending = job.ending or ending
         else:

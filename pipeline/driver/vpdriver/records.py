@@ -141,7 +141,7 @@ class JobResult(TypedDict):
     # A sentence for the user: why the job failed, was cancelled or makes no progress. For a job
     # that is done, it joins the messages of the `warnings`.
     reason: NotRequired[str | None]
-    # The code is set while `reason` says why the job makes no progress.
+    # The code is set if `reason` says why the job has failed or makes no progress.
     reason_code: NotRequired[ReasonCode | None]
     state: State
     # What has become of each track of an upload. It is set together with the `outputs`.
@@ -260,7 +260,7 @@ class Period(TypedDict):
 class Plan(TypedDict):
     # Only the job of a batch's item has this.
     batch: NotRequired[PlannedBatch | None]
-    # The directory to which the outputs of a batch's item are delivered.
+    # The directory to which the outputs of a batch's item or an import are delivered.
     destination: NotRequired[Location | None]
     # The duration is unknown for a broadcast, and for an upload that was not probed.
     duration_s: NotRequired[float | None]
@@ -498,9 +498,12 @@ JobId = str
 # Where tasks get their input. Each variant has fields of its own, so its JSON needs no tag.
 PlannedInput = PlannedUpload | PlannedBroadcast | PlannedExport
 
-# Why a job makes no progress. Code branches on this, and people read the job's `reason`.
+# Why a job makes no progress or has failed. Code branches on this, and people read its `reason`.
 ReasonCode = Literal[
-    "no_worker", "failing", "queued", "slow", "unplanned", "unclosed", "held", "bug"
+    "no_worker", "failing", "queued", "slow",
+    "unplanned", "unclosed", "held", "bug",
+    "bad_input", "bad_recipe", "function_failed", "crashed",
+    "exhausted", "unavailable"
 ]
 
 # Video and rows have separate parts, because rows can lag behind and can be kept longer.
@@ -524,16 +527,9 @@ State = Literal[
 
 # How an attempt has ended. The driver decides by this whether to try again.
 TaskState = Literal[
-    "done",
-    "failed",
-    "fatal",
-    "cancelled",
-    "crashed",
-    "hung",
-    "exhausted",
-    "interrupted",
-    "lost",
-    "broken"
+    "done", "failed", "fatal", "cancelled",
+    "crashed", "hung", "exhausted", "interrupted",
+    "lost", "broken"
 ]
 
 TrackUse = Literal[
@@ -542,24 +538,11 @@ TrackUse = Literal[
 
 # The kind of a warning. Code branches on this, and people read the message.
 WarningCode = Literal[
-    "truncated",
-    "damaged_track",
-    "damaged_timestamps",
-    "programs_left_out",
-    "video_left_out",
-    "audio_left_out",
-    "subtitles_left_out",
-    "too_many_tracks",
-    "channels_guessed",
-    "dolby_vision",
-    "alpha_ignored",
-    "closed_captions_lost",
-    "loudness_missed",
-    "no_captions",
-    "live_input_lost",
-    "not_recorded",
-    "function_failed",
-    "leftover_files"
+    "truncated", "damaged_track", "damaged_timestamps", "programs_left_out",
+    "video_left_out", "audio_left_out", "subtitles_left_out", "too_many_tracks",
+    "channels_guessed", "dolby_vision", "alpha_ignored", "closed_captions_lost",
+    "loudness_missed", "no_captions", "live_input_lost", "not_recorded",
+    "function_failed", "leftover_files"
 ]
 
 MAX_FAILURES: dict[TaskState, int] = {

@@ -45,7 +45,7 @@ UNPLANNED = Stall(
     "unplanned", "The upload has not been probed yet.", visible_after_s=60, alarm_after_s=900
 )
 UNCLOSED = Stall(
-    "unclosed", "The Lambda `publish` has not closed it.", visible_after_s=900, alarm_after_s=900
+    "unclosed", "The publish Lambda has not closed it.", visible_after_s=900, alarm_after_s=900
 )
 
 BUG = Stall(
@@ -73,7 +73,7 @@ ARCHIVE_LAGS = Stall(
 def describe_held(cause: str) -> Stall:
     message = (
         f"The broadcast cannot be archived or recorded: {cause.rstrip('.')}. Nothing is deleted."
-        " It is tried again every ten minutes, and by `vpctl jobs retry`."
+        " It is tried again every ten minutes, and when the job is retried."
     )
     return Stall("held", message, visible_after_s=0, alarm_after_s=0)
 

@@ -8,7 +8,7 @@ use anyhow::Context;
 use vp_aws::error::CloudError;
 use vp_aws::lambdas::Response;
 use vp_aws::s3::{ObjectStore, StoreError};
-use vp_jobs::records::{JobResult, State, Submitted};
+use vp_jobs::records::{JobResult, ReasonCode, State, Submitted};
 use vp_jobs::{JobId, Plan, keys};
 use vp_store::transcoder::create_transcoder;
 use vp_store::{ClusterStore, jobs};
@@ -157,7 +157,7 @@ impl Ingester {
         }
         if self.exists(&keys::cancel(&job)).await? {
             let reason = "The job was cancelled before it was planned.".to_owned();
-            return self.refuse(job, State::Cancelled, reason).await;
+            return self.refuse(JobResult::before_plan(job, State::Cancelled, reason)).await;
         }
 
         let bucket = self.settings.cluster_bucket.clone();
@@ -165,8 +165,8 @@ impl Ingester {
         let recipe = match recipes.load_for_job(submitted).await {
             Ok(recipe) => recipe,
             Err(vp_store::Error::Recipe(error)) => {
-                let reason = format!("The job cannot be planned: {error}.");
-                return self.refuse(job, State::Failed, reason).await;
+                let reason = format!("The job cannot be planned: {}.", error.describe_for_owner());
+                return self.fail(job, ReasonCode::BadRecipe, reason).await;
             }
             Err(error) => return Err(error).context("recipe"),
         };
@@ -183,7 +183,7 @@ impl Ingester {
                 tracing::info!(%job, ms = started.elapsed().as_millis(), "video is planned");
                 self.send(plan).await
             }
-            Err(Failure::Bad(reason)) => self.refuse(job, State::Failed, reason.0).await,
+            Err(Failure::Bad(reason)) => self.fail(job, ReasonCode::BadInput, reason.0).await,
             Err(Failure::Cancelled) => Ok(Outcome::Gone),
             Err(failure) => Err(failure.into()),
         }
@@ -251,16 +251,28 @@ impl Ingester {
 
         let reason = format!(
             "The cluster could not take in the video, in {MAX_ATTEMPTS} attempts. Try the job \
-             again; if it fails again, ask the operator to read the log of the Lambda `ingest`."
+             again; if it fails again, ask the operator to read the log of the ingest Lambda."
         );
-        self.refuse(job, State::Failed, reason).await
+        self.fail(job, ReasonCode::Unavailable, reason).await
+    }
+
+    async fn fail(&self, job: JobId, code: ReasonCode, reason: String) -> anyhow::Result<Outcome> {
+        let marker = keys::refused(job.as_str());
+        let outcome = self.refuse(JobResult::from_refusal(job, code, reason)).await?;
+
+        // The job may be closed before the driver has seen it. Without the marker, it is only
+        // missing from the driver's counters and log.
+        let bucket = &self.settings.results_bucket;
+        if let Err(error) = self.store.put(bucket, &marker, "".into(), "text/plain").await {
+            tracing::info!(marker, %error, "the refusal was not announced");
+        }
+        Ok(outcome)
     }
 
     /// Ends a job that has no plan, unless it has already ended.
-    async fn refuse(&self, job: JobId, state: State, reason: String) -> anyhow::Result<Outcome> {
-        let result = JobResult::before_plan(job.clone(), state, reason.clone());
+    async fn refuse(&self, result: JobResult) -> anyhow::Result<Outcome> {
         jobs::refuse(&self.store, &self.settings.results_bucket, &result).await?;
-        Ok(Outcome::Refused { job, reason })
+        Ok(Outcome::Refused { job: result.job, reason: result.reason.unwrap_or_default() })
     }
 
     async fn has_ended(&self, job: &JobId) -> anyhow::Result<bool> {

@@ -122,7 +122,7 @@ impl Ffprobe for RemoteFfprobe<'_> {
 
 fn parse_response(response: Response) -> Result<Option<Report>, Failure> {
     let blame = |problem: String| {
-        Failure::Crashed(format!("the Lambda `probe` has failed: {}", sanitize(&problem)))
+        Failure::Crashed(format!("the probe Lambda has failed: {}", sanitize(&problem)))
     };
     let json = match response {
         Response::Returned(json) => json,

@@ -42,6 +42,11 @@ impl JobId {
         Self::from_fields(&["batch", batch, &number.to_string()])
     }
 
+    /// Derives the id of an import's job, also from fewer fields than an upload has.
+    pub fn from_import(owner: &str, request: &str) -> Self {
+        Self::from_fields(&["import", owner, request])
+    }
+
     fn from_fields(fields: &[&str]) -> Self {
         let mut digits = hash::digest(fields.join("\0").as_bytes());
         digits.truncate(DIGITS);

@@ -1,4 +1,4 @@
-//! What a job transcodes: an uploaded file, a live broadcast or an item of a batch.
+//! What a job transcodes: an uploaded file, a live broadcast, or an object in an operator's bucket.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -7,12 +7,13 @@ use crate::ids::JobId;
 use crate::keys;
 use crate::location::Location;
 
-/// The input of a job. The variants have no field in common, so their JSON needs no tag.
+/// The input of a job. Each variant has a field of its own, so their JSON needs no tag.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
 pub enum JobInput {
     Upload(Upload),
     Broadcast(Broadcast),
+    Import(Import),
     /// The web app ignores these jobs, so its types leave them out.
     #[schemars(skip)]
     BatchItem(BatchItem),
@@ -49,6 +50,19 @@ pub struct Interval {
     pub from_unix_ms: u64,
     /// This is exclusive.
     pub to_unix_ms: u64,
+}
+
+/// One object in an operator's own bucket, which an administrator has submitted. Unlike an item of
+/// a batch, it is an ordinary job of its owner. vp only reads the object.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Import {
+    pub owner: String,
+    /// Tells this submission from others of the same object.
+    pub request: String,
+    pub source: Upload,
+    /// The outputs are delivered to this directory, instead of being kept.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub destination: Option<Location>,
 }
 
 /// An object in an operator's own bucket. It is kept apart from uploads, which vp may delete.
@@ -94,6 +108,7 @@ impl JobInput {
             Self::Broadcast(Broadcast { owner, stream, started_unix_ms, .. }) => {
                 JobId::from_broadcast(owner, stream, *started_unix_ms)
             }
+            Self::Import(Import { owner, request, .. }) => JobId::from_import(owner, request),
             Self::BatchItem(item) => JobId::from_batch(&item.batch, item.number),
         }
     }
@@ -103,6 +118,7 @@ impl JobInput {
         match self {
             Self::Upload(upload) => keys::owner(&upload.key),
             Self::Broadcast(broadcast) => &broadcast.owner,
+            Self::Import(import) => &import.owner,
             Self::BatchItem(_) => keys::BATCH_OWNER,
         }
     }
@@ -110,25 +126,39 @@ impl JobInput {
     pub fn upload(&self) -> Option<&Upload> {
         match self {
             Self::Upload(upload) => Some(upload),
-            Self::Broadcast(_) | Self::BatchItem(_) => None,
+            Self::Broadcast(_) | Self::Import(_) | Self::BatchItem(_) => None,
         }
     }
 
     pub fn batch_item(&self) -> Option<&BatchItem> {
         match self {
-            Self::Upload(_) | Self::Broadcast(_) => None,
+            Self::Upload(_) | Self::Broadcast(_) | Self::Import(_) => None,
             Self::BatchItem(item) => Some(item),
         }
     }
 
-    /// Returns the object to transcode. It may be a batch's source, so it must only be read.
+    /// Returns the object to transcode. It may be an operator's own, so it must only be read.
     pub fn object(&self) -> Option<&Upload> {
-        self.upload().or(self.batch_item().map(|item| &item.source))
+        match self {
+            Self::Upload(upload) => Some(upload),
+            Self::Import(import) => Some(&import.source),
+            Self::BatchItem(item) => Some(&item.source),
+            Self::Broadcast(_) => None,
+        }
+    }
+
+    /// Returns the directory to which the outputs are delivered, unless vp keeps them.
+    pub fn destination(&self) -> Option<Location> {
+        match self {
+            Self::Import(import) => import.destination.clone(),
+            Self::BatchItem(item) => Some(item.directory()),
+            Self::Upload(_) | Self::Broadcast(_) => None,
+        }
     }
 
     pub fn broadcast(&self) -> Option<&Broadcast> {
         match self {
-            Self::Upload(_) | Self::BatchItem(_) => None,
+            Self::Upload(_) | Self::Import(_) | Self::BatchItem(_) => None,
             Self::Broadcast(broadcast) => Some(broadcast),
         }
     }

@@ -42,6 +42,8 @@ define_keys! {
     trace(job: &JobId) = "jobs/{job}/trace.json";
     /// An empty marker that exists from the submission until the job is closed.
     open(job: &JobId) = "open/{job}";
+    /// Tells the driver that `ingest` has failed the job. The driver counts it, and deletes this.
+    refused(job: &str) = "open/refused.{job}";
     /// An empty marker. `rank` falls with the time of submission, so S3 lists the newest first.
     newest(rank: u64, job: &JobId) = "newest/{rank}-{job}";
     /// A marker like `newest` for one owner. `size` is the bytes that the job's input occupies.
@@ -117,7 +119,7 @@ define_keys! {
     batch_omitted(batch: &str, page: u64) = "batch-state/{batch}/omitted/{page}";
     /// Exists if somebody has asked to cancel the batch.
     batch_cancel(batch: &str) = "batch-state/{batch}/cancel";
-    /// Holds the `Reference` of a batch's job, until that has ended.
+    /// Holds the `Reference` of a batch's job until that has ended, or an import's `Submitted`.
     reference(job: &JobId) = "references/{job}";
     /// Holds the PNG with this SHA-256. It expires 90 days after it was last written.
     watermark(owner: &str, sha256: &str) = "watermarks/{owner}/{sha256}";
@@ -151,6 +153,8 @@ pub const RECIPE_VERSION_METADATA: &str = "vp-recipe-version";
 pub const EDITS_METADATA: &str = "vp-edits";
 /// The entry in an upload's S3 metadata that holds its file name, percent-encoded.
 pub const NAME_METADATA: &str = "vp-name";
+/// The entry in an upload's S3 metadata that holds the caller's own `Metadata`, as JSON.
+pub const CALLER_METADATA: &str = "vp-metadata";
 /// The copy that a retry makes has the key `OWNER/retry-UUID/FILE`.
 pub const RETRY_PREFIX: &str = "retry-";
 

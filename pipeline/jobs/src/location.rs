@@ -98,8 +98,8 @@ impl fmt::Display for Location {
 }
 
 /// What `config.yaml` allows batches to reach. IAM enforces it, and the record `batch-access.json`
-/// lets `vpctl` refuse a batch whose jobs would all fail.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// lets `vpctl` and the web app refuse work that would fail.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct BatchAccess {
     pub sources: Vec<Location>,
     pub destinations: Vec<Location>,

@@ -22,7 +22,7 @@ pub struct Plan {
     /// Only the job of a batch's item has this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub batch: Option<PlannedBatch>,
-    /// The directory to which the outputs of a batch's item are delivered.
+    /// The directory to which the outputs of a batch's item or an import are delivered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub destination: Option<Location>,
     /// The job of a sample transcodes only an excerpt, and delivers nothing. The entire file

@@ -38,6 +38,18 @@ pub enum RecipeError {
     Unreadable { path: PathBuf, source: io::Error },
 }
 
+impl RecipeError {
+    /// Leaves out the details and commands that only an operator can use.
+    pub fn describe_for_owner(&self) -> String {
+        match self {
+            Self::DamagedCatalog(_) => "the recipes are damaged; ask the operator".to_owned(),
+            Self::Invalid(_) => "its recipe is invalid; ask the operator".to_owned(),
+            Self::UnknownFunction(name) => format!("there is no function {name:?}"),
+            other => other.to_string(),
+        }
+    }
+}
+
 /// A recipe as its author wrote it, which is how a cluster stores it. A release that does not know
 /// one of its settings therefore refuses the recipe, instead of ignoring the setting.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

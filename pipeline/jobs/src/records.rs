@@ -1,5 +1,6 @@
 //! The job records other than the plan: submitted, result, closed and manifest.
 
+use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use schemars::JsonSchema;
@@ -15,6 +16,12 @@ use crate::live::{self, Live};
 
 /// The recipe of an upload whose metadata names none.
 pub const DEFAULT_RECIPE: &str = "web";
+
+/// The caller's own labels of a job, which vp only returns and searches.
+pub type Metadata = BTreeMap<String, String>;
+
+/// S3 stores 2 KB with an upload, which must also hold its name and edits.
+pub const MAX_METADATA_BYTES: usize = 800;
 
 /// The record `submitted.json`, with which a job begins. The uploading client, the Lambda
 /// `register` or live ingest writes it.
@@ -33,6 +40,8 @@ pub struct Submitted {
     /// The edits as JSON, byte for byte as in the upload's metadata, because the id covers them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub edits: Option<String>,
+    #[serde(default, skip_serializing_if = "Metadata::is_empty")]
+    pub metadata: Metadata,
     pub submitted_unix_ms: u64,
     /// How long the upload took, which only the uploading client knows.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -57,7 +66,8 @@ impl Submitted {
         Self { recipe_version: Some(recipe_version), ..submitted }
     }
 
-    fn new(input: JobInput, recipe: &str, edits: Option<String>) -> Self {
+    /// Creates the record of any input that is submitted now.
+    pub fn new(input: JobInput, recipe: &str, edits: Option<String>) -> Self {
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let submitted_unix_ms = u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX);
         Self {
@@ -67,9 +77,22 @@ impl Submitted {
             recipe: recipe.to_owned(),
             recipe_version: None,
             edits,
+            metadata: Metadata::new(),
             submitted_unix_ms,
             upload_ms: None,
         }
+    }
+
+    /// Returns the name under which people see the job.
+    pub fn name(&self) -> &str {
+        let key = match &self.input {
+            JobInput::Upload(upload) => &upload.key,
+            JobInput::Import(import) => &import.source.key,
+            JobInput::Broadcast(broadcast) => return &broadcast.title,
+            JobInput::BatchItem(item) => return &item.name,
+        };
+        let key_name = key.rsplit('/').find(|part| !part.is_empty());
+        self.file_name.as_deref().or(key_name).unwrap_or_default()
     }
 
     /// Returns the keys of the empty objects by which the job is found in listings. They are
@@ -135,7 +158,7 @@ impl State {
     }
 }
 
-/// Why a job makes no progress. Code branches on this, and people read the job's `reason`.
+/// Why a job makes no progress or has failed. Code branches on this, and people read its `reason`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ReasonCode {
@@ -153,9 +176,24 @@ pub enum ReasonCode {
     Unclosed,
     /// A broadcast cannot be archived or recorded. Its input stays, and `jobs retry` tries again.
     Held,
-    /// The driver has met a bug while it handled the job.
+    /// vp has met a bug while it handled the job, or a record is damaged.
     Bug,
+    /// The input cannot be processed this way, or is gone.
+    BadInput,
+    /// The recipe, or a function that it names, is invalid or was removed.
+    BadRecipe,
+    /// The recipe's function has raised an exception, crashed or exceeded a limit.
+    FunctionFailed,
+    /// ffmpeg has crashed or hung on this input, again and again and on healthy workers.
+    Crashed,
+    /// The workers have too little memory or disk space for this input.
+    Exhausted,
+    /// S3 or a Lambda has failed for too long.
+    Unavailable,
 }
+
+/// After a failure with one of these codes, the same job can succeed without any change.
+pub const RETRYABLE_CODES: [ReasonCode; 2] = [ReasonCode::Unavailable, ReasonCode::Bug];
 
 /// One file that a job has produced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -215,7 +253,7 @@ pub struct JobResult {
     /// What has become of each track of an upload. It is set together with the `outputs`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tracks: Vec<SourceTrack>,
-    /// The code is set while `reason` says why the job makes no progress.
+    /// The code is set if `reason` says why the job has failed or makes no progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason_code: Option<ReasonCode>,
     /// The fraction of an unchunked transcode or of the captions that is done, from 0 to 1.
@@ -246,6 +284,11 @@ pub struct JobResult {
 }
 
 impl JobResult {
+    /// Creates the result of a job that has failed before it had a plan.
+    pub fn from_refusal(job: JobId, code: ReasonCode, reason: String) -> Self {
+        Self { reason_code: Some(code), ..Self::before_plan(job, State::Failed, reason) }
+    }
+
     /// Creates the result of a job that ended before it had a plan.
     pub fn before_plan(job: JobId, state: State, reason: String) -> Self {
         Self {

@@ -28,6 +28,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
 
+from imports import require_imports
+
 CAPTIONS = Path(__file__).resolve().parents[1] / "captions"
 SPEECH_REQUIREMENTS = CAPTIONS / "requirements.txt"
 CONVERTER = CAPTIONS / "convert_model.py"
@@ -285,7 +287,10 @@ def pack_function(directory: str, archive: str, python: str = SYSTEM_PYTHON) -> 
         note = f"the function has {size / 1e6:.0f} MB of files, and the largest is {largest.name}"
         advice = "every worker gets them, so keep only code and models there"
         print(f"{note}; {advice}", file=sys.stderr)
-    return [*pack_packages(directory, python), Path(archive)]
+
+    [packages] = pack_packages(directory, python)
+    require_imports(Path(directory), packages)
+    return [packages, Path(archive)]
 
 
 def main(command: str, *arguments: str) -> None:

@@ -13,6 +13,7 @@ mod error;
 pub mod jobs;
 mod listing;
 pub mod recipes;
+pub mod search;
 pub mod status;
 mod store;
 pub mod transcoder;

@@ -59,11 +59,11 @@ impl Failure {
         Self::Broken(format!("{what} is missing"))
     }
 
-    /// Decides what a refusal means. A batch's job fails, so that a few archived files cannot hold
-    /// up the rest. An upload waits, because the cluster's own permissions must be at fault.
-    pub(crate) fn resolve_refusal(self, is_batch: bool) -> Self {
+    /// Decides what a refusal means. A job in an operator's bucket fails, so that a few archived
+    /// files cannot hold up the rest. An upload waits, because vp's permissions must be at fault.
+    pub(crate) fn resolve_refusal(self, is_foreign: bool) -> Self {
         match self {
-            Self::Refused(cause) if is_batch => Self::bad_video(format!(
+            Self::Refused(cause) if is_foreign => Self::bad_video(format!(
                 "S3 has refused a request. Check that the source still exists, and that the \
                  cluster may read it and write to the destination: {cause}"
             )),

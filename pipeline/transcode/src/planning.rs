@@ -5,7 +5,6 @@ use std::fs::File;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use vp_common::clock::unix_ms;
-use vp_jobs::input::BatchItem;
 use vp_jobs::plan::{PlannedInput, PlannedUpload};
 use vp_jobs::records::Submitted;
 use vp_jobs::tasks::Tasks;
@@ -85,7 +84,7 @@ impl Transcoder {
     ) -> Result<Plan, Failure> {
         match self.plan_job(submitted, recipe, settings, ffprobe).await {
             Ok(job) => Ok(job.plan),
-            Err(failure) => Err(failure.resolve_refusal(submitted.input.batch_item().is_some())),
+            Err(failure) => Err(failure.resolve_refusal(submitted.input.upload().is_none())),
         }
     }
 
@@ -100,7 +99,7 @@ impl Transcoder {
         let job = &submitted.job;
         let object = submitted.input.object().ok_or_else(|| Failure::missing("the upload"))?;
         let batch_item = submitted.input.batch_item();
-        let destination = batch_item.map(BatchItem::directory);
+        let destination = submitted.input.destination();
         if let Some(directory) = &destination {
             directory.validate().map_err(|error| {
                 Failure::bad_video(format!("Rename the file to have it delivered: {error}."))
@@ -118,8 +117,8 @@ impl Transcoder {
             block_bytes: object.size,
             block_sha256: Vec::new(),
         };
-        // Kafka's traffic can cost as much as transcoding, so a batch sends only references.
-        let sends_bytes = batch_item.is_none();
+        // Kafka's traffic can cost as much as transcoding, so only uploads send their bytes.
+        let sends_bytes = submitted.input.upload().is_some();
         let probe = Box::pin(self.probe(&prober, &mut upload, settings, sends_bytes)).await?;
         let is_sample = batch_item.is_some_and(|item| item.is_sample);
         let mut sample_factor = None;

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
-use serde_json::Value;
+use serde_json::{Value, json};
 use vp_jobs::{JobId, keys};
 
-use crate::{Region, barrier::Barrier, jobs::JOB_LIMIT, wait_until};
+use crate::{Region, api, barrier::Barrier, jobs::JOB_LIMIT, wait_until};
 
 /// This is the first item, and is long enough to be split into chunks.
 const LONG: &str = "a long one.mkv";
@@ -17,6 +17,31 @@ const SIDECAR: &str = "notes.txt";
 const REPLACED: &str = "replaced.mkv";
 const ITEMS: u64 = 4;
 const START: [&str; 5] = ["batch", "start", "s3://archive/library/", "--to", "s3://site/library/"];
+
+/// Submits one object through the HTTP API, with a destination and without one.
+pub fn check_import(region: &Region) -> anyhow::Result<()> {
+    let video = generate_video(1)?.into();
+    region.block_on(region.store().put("archive", "single/a b.mkv", video, "video/x-matroska"))?;
+
+    for destination in [Some("s3://site/single/"), None] {
+        let mut body = json!({"source": "s3://archive/single/a b.mkv", "metadata": {"id": "7"}});
+        if let Some(destination) = destination {
+            body["destination"] = destination.into();
+        }
+        let submitted = api::post(region, "jobs", &body)?;
+        let id = submitted["job"].as_str().context("there is no job")?;
+        region.wait_job(id, JOB_LIMIT)?;
+
+        let job = region.json(&["jobs", "show", id])?;
+        ensure!(job["state"] == "done" && job["metadata"] == body["metadata"], "{job}");
+        ensure!((job["outputs"] == json!([])) == destination.is_some(), "{job}");
+        region.must_succeed(&["jobs", "delete", id])?;
+    }
+
+    region.block_on(region.store().head("site", "single/video.mp4"))?;
+    region.block_on(region.store().head("archive", "single/a b.mkv"))?;
+    Ok(())
+}
 
 /// Runs a batch whose source changes, and then a second one that catches up. `disturb` is called
 /// while a task of the first is held.

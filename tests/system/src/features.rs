@@ -27,7 +27,7 @@ pub fn check_captions(region: &Region) -> anyhow::Result<()> {
     let submit = ["submit", &clip, "--recipe", "captions", "--wait", "--output", &output];
 
     let job = &region.json(&submit)?[0];
-    let says_off = job["reason"].as_str().is_some_and(|it| it.contains("vpctl captions on"));
+    let says_off = job["reason"].as_str().is_some_and(|it| it.contains("Captions are off"));
     ensure!(says_off && directory.join("video.mp4").exists(), "{job}");
 
     let on = region.json(&["captions", "on", "--model", vp_testkit::MODEL])?;

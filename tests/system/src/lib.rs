@@ -16,6 +16,7 @@ use std::{
 };
 
 pub mod alarms;
+pub mod api;
 pub mod barrier;
 pub mod batches;
 pub mod broadcasts;

@@ -137,7 +137,7 @@ impl Region {
     /// Builds a call of `vpctl` for this region.
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut vpctl = Command::new(&self.vpctl);
-        vpctl.args(["--region-name", &self.name, "-o", "json", "--state"]).arg(self.state());
+        vpctl.args(["--region-name", &self.name, "-o", "json", "--state-dir"]).arg(self.state());
         vpctl.args(arguments).stdin(Stdio::null());
         vpctl
     }
@@ -276,7 +276,7 @@ fn processes_of(directory: &Path) -> Vec<process::RecordedProcess> {
 /// this process is killed.
 fn cleanup(vpctl: &Path, name: &str, directory: &Path) -> anyhow::Result<Child> {
     let script = r#"read -r _
-        "$1" --region-name "$2" --state "$3/state" dev down >/dev/null && rm -rf "$3""#;
+        "$1" --region-name "$2" --state-dir "$3/state" dev down >/dev/null && rm -rf "$3""#;
     let mut shell = Command::new("sh");
     shell.args(["-c", script, "cleanup"]).arg(vpctl).arg(name).arg(directory);
     // In its own process group, the shell does not get the signal of Ctrl-C.

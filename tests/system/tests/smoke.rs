@@ -159,19 +159,14 @@ fn ensure_logs_are_archived(region: &Region, killed_instance: &str) -> anyhow::R
     region.wait_archived(&["--job", &first_job], &first_job)
 }
 
-/// Shares a video through the web app, and returns the path of its link.
+/// Shares a video through the web app, and returns its link.
 fn share(region: &Region, job: &str) -> anyhow::Result<String> {
-    let token = region.json(&["user", "token", &region.record().first_user])?;
-    let url = format!("{}/api/jobs/{job}/share", region.env("VP_WEB_URL")?.trim_end_matches('/'));
-
-    let mut curl = Command::new("curl");
-    curl.args(["--fail-with-body", "--noproxy", "*", "--data", r#"{"days": 1}"#, &url]);
-    curl.args(["--oauth2-bearer", token["token"].as_str().context("there is no token")?]);
-    let output = curl.output()?;
-    ensure!(output.status.success(), "{output:?}");
-
-    let shared: serde_json::Value = serde_json::from_slice(&output.stdout)?;
-    Ok(shared["share"]["path"].as_str().context("there is no link")?.to_owned())
+    let shared = vp_system_tests::api::post(
+        region,
+        &format!("jobs/{job}/share"),
+        &serde_json::json!({"days": 1}),
+    )?;
+    Ok(shared["player_url"].as_str().context("there is no link")?.to_owned())
 }
 
 fn ensure_changes_are_audited(region: &Region) -> anyhow::Result<()> {

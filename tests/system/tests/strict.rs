@@ -74,6 +74,12 @@ fn with_machines_a_batch_is_delivered_to_another_bucket() -> anyhow::Result<()> 
 
 #[test]
 #[ignore = "needs root and the image: run make test-all"]
+fn with_machines_an_administrator_imports_an_object() -> anyhow::Result<()> {
+    run_scenario(batches::check_import)
+}
+
+#[test]
+#[ignore = "needs root and the image: run make test-all"]
 fn with_machines_the_firewall_lets_srt_and_rtmp_through() -> anyhow::Result<()> {
     run_scenario(|region| {
         let clip = broadcasts::make_clip(region, "counter.mp4", "-t 120 -s 160x90 -g 50")?;

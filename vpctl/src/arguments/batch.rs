@@ -38,6 +38,9 @@ pub enum BatchCommand {
     Delete {
         /// Batch id (or an unambiguous prefix)
         batch: String,
+        /// Do not ask for confirmation
+        #[arg(short, long)]
+        yes: bool,
     },
 }
 

@@ -36,5 +36,8 @@ pub enum FunctionsCommand {
     Remove {
         /// Name of the function
         name: String,
+        /// Do not ask for confirmation
+        #[arg(short, long)]
+        yes: bool,
     },
 }

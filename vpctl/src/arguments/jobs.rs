@@ -1,9 +1,13 @@
 //! The options of `submit` and `jobs`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use vp_store::search::{Filter, parse_entry};
 use vp_transcode::cli::EditArguments;
+
+use super::logs::parse_age;
 
 #[derive(Debug, Args)]
 pub struct SubmitArguments {
@@ -16,10 +20,13 @@ pub struct SubmitArguments {
     /// Owner of the videos [default: the region's first user]
     #[arg(long, value_name = "NAME")]
     pub owner: Option<String>,
+    /// Your own label, for `jobs list`; can be repeated
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_entry)]
+    pub metadata: Vec<(String, String)>,
     /// Wait for the results
     #[arg(short, long)]
     pub wait: bool,
-    /// Download results here (several videos: subdirectories); replaces no file
+    /// Download here (several videos: subdirectories); replaces no file
     #[arg(long, value_name = "DIR", requires = "wait")]
     pub output: Option<PathBuf>,
     /// Stop waiting after this many seconds (the jobs continue)
@@ -49,14 +56,25 @@ pub struct RowsArguments {
     pub after: u64,
 }
 
+#[derive(Debug, Args)]
+pub struct JobsListArguments {
+    /// Number of newest jobs
+    #[arg(short = 'n', long, default_value_t = 20)]
+    pub limit: usize,
+    #[command(flatten)]
+    pub filter: Filter,
+    /// Only jobs submitted from this time on: 2h, or "2026-11-23 20:15:00" in UTC
+    #[arg(long, value_name = "TIME", value_parser = parse_age)]
+    pub since: Option<Duration>,
+    /// Only jobs submitted before this time
+    #[arg(long, value_name = "TIME", value_parser = parse_age)]
+    pub until: Option<Duration>,
+}
+
 #[derive(Debug, Subcommand)]
 pub enum JobsCommand {
-    /// List the newest jobs, and older ones that are unfinished
-    List {
-        /// Number of newest jobs
-        #[arg(short = 'n', long, default_value_t = 20)]
-        limit: usize,
-    },
+    /// List the newest jobs and older unfinished ones, or the newest that match
+    List(JobsListArguments),
     /// Show one job with all details
     Show {
         /// Job id (or an unambiguous prefix)
@@ -86,10 +104,14 @@ pub enum JobsCommand {
         /// Job id (or an unambiguous prefix)
         job: String,
     },
-    /// Delete a finished job: the uploaded video, the results and the records
+    /// Delete finished jobs: the uploaded videos, the results and the records
     Delete {
-        /// Job id (or an unambiguous prefix)
-        job: String,
+        /// Job ids (or unambiguous prefixes)
+        #[arg(id = "job", value_name = "JOB", required = true)]
+        jobs: Vec<String>,
+        /// Do not ask for confirmation
+        #[arg(short, long)]
+        yes: bool,
     },
     /// Submit a finished job's video again, as a new job
     Retry {

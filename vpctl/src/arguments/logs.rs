@@ -8,7 +8,7 @@ use clap::{ArgGroup, Args};
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("archive").multiple(true).conflicts_with_all(["follow", "lines"])))]
 pub struct LogsArguments {
-    /// A slot; in the archive also a role, pod, instance, agent, coordinator, events or system
+    /// A slot or role; in the archive also a pod, instance, agent, coordinator, events or system
     #[arg(required_unless_present = "archive")]
     pub name: Option<String>,
     /// Keep printing new lines

@@ -33,7 +33,7 @@ pub use self::cluster::{
 pub use self::dev::DevCommand;
 pub use self::functions::{FunctionsArguments, FunctionsCommand};
 pub use self::groups::{GROUPS, NODE_GROUPS, ResizeArguments, ScaleArguments};
-pub use self::jobs::{JobsCommand, RowsArguments, SubmitArguments};
+pub use self::jobs::{JobsCommand, JobsListArguments, RowsArguments, SubmitArguments};
 pub use self::logs::{AuditArguments, BundleArguments, LogsArguments};
 pub use self::recipes::{RecipesArguments, RecipesCommand};
 pub use self::streams::{ExportArguments, StreamRowsArguments, StreamsArguments, StreamsCommand};
@@ -41,7 +41,7 @@ pub use self::users::UserCommand;
 
 const HELP_FOOTER: &str = "\
 vpctl takes the first cluster that it finds:
-  1. options: --coordinators, or --region-name or --state for a local region
+  1. options: --coordinators, or --region-name or --state-dir for a local region
   2. VP_STATE, unless VP_COORDINATORS names another cluster
   3. VP_COORDINATORS, VP_UPLOADS_BUCKET, VP_RESULTS_BUCKET and AWS_*
   4. the only local region, or else the one named `dev`
@@ -95,7 +95,7 @@ pub struct ContextArguments {
     pub certificate: Option<PathBuf>,
     /// State directory of a local region
     #[arg(long, global = true, value_name = "DIR")]
-    pub state: Option<PathBuf>,
+    pub state_dir: Option<PathBuf>,
 }
 
 impl ContextArguments {
@@ -108,7 +108,7 @@ impl ContextArguments {
             ("--coordinators", self.coordinators.join(",")),
             ("--certificate", path(&self.certificate)),
             ("--region-name", self.region_name.clone().unwrap_or_default()),
-            ("--state", path(&self.state)),
+            ("--state-dir", path(&self.state_dir)),
         ];
         flags
             .iter()
@@ -162,11 +162,10 @@ pub enum Command {
     },
     /// Show the coordinator's planned actions and what it waits for
     Plan,
-    /// Explain why a slot is where it is, or why a group has its size
+    /// Explain the state of a slot, a role, an instance, a group or a job
     Explain {
-        /// A slot (kafka-2), a group (workers, core, coordinators) or a service in pods (web)
-        #[arg(value_name = "NAME")]
-        slot: String,
+        /// A slot (kafka-2), role (kafka), service in pods (web), instance, group (workers) or job
+        name: String,
     },
     /// Show a slot's current log, or search the archive of all logs
     Logs(LogsArguments),

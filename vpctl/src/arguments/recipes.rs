@@ -38,6 +38,9 @@ pub enum RecipesCommand {
     Remove {
         /// Name of the recipe
         name: String,
+        /// Do not ask for confirmation
+        #[arg(short, long)]
+        yes: bool,
     },
     /// Delete the catalog of recipes, only if it is damaged
     DeleteDamaged,

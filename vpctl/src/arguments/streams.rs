@@ -46,6 +46,9 @@ pub enum StreamsCommand {
     Delete {
         /// Id or name of the stream
         stream: String,
+        /// Do not ask for confirmation
+        #[arg(short, long)]
+        yes: bool,
     },
 }
 

@@ -4,9 +4,7 @@ use clap::Subcommand;
 
 #[derive(Debug, Subcommand)]
 pub enum UserCommand {
-    /// Add a user or set a new password; prints the password
-    ///
-    /// A new password ends the user's sessions, tokens, share links and stream keys
+    /// Add a user; prints the password
     Add {
         /// Name of the user: letters, digits, - and _
         name: String,
@@ -17,9 +15,22 @@ pub enum UserCommand {
         /// Delete each video this many days after it is done [default: never]
         #[arg(long, value_name = "DAYS")]
         keep_days: Option<u64>,
-        /// Make the user an administrator, who sees the cluster panel in the web app
+        /// Make the user an administrator, who sees the cluster page in the web app
         #[arg(long)]
         admin: bool,
+        /// Read the password from standard input instead of generating one
+        #[arg(long)]
+        password_stdin: bool,
+    },
+    /// Give a user a new password; prints it
+    ///
+    /// This ends the user's sessions, tokens, share links and stream keys
+    Password {
+        /// Name of the user
+        name: String,
+        /// Keep the share links and stream keys
+        #[arg(long)]
+        keep_links: bool,
         /// Read the password from standard input instead of generating one
         #[arg(long)]
         password_stdin: bool,
@@ -35,7 +46,7 @@ pub enum UserCommand {
         /// Delete each video this many days after it is done; 0: never
         #[arg(long, value_name = "DAYS")]
         keep_days: Option<u64>,
-        /// Whether the user is an administrator, who sees the cluster panel in the web app
+        /// Whether the user is an administrator, who sees the cluster page in the web app
         #[arg(long, value_name = "BOOL")]
         admin: Option<bool>,
         /// Let this OpenID identity sign in as the user; the web app logs the identity of a refused
@@ -65,8 +76,11 @@ pub enum UserCommand {
         /// Also delete the user's videos
         #[arg(long)]
         delete_videos: bool,
+        /// Do not ask for confirmation
+        #[arg(short, long)]
+        yes: bool,
     },
-    /// Undo a removal: the user can sign in again and has the remaining videos and links
+    /// Undo a removal: the user can sign in again and has the remaining videos
     Restore {
         /// Name of the user
         name: String,

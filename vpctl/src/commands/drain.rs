@@ -7,7 +7,8 @@ use vp_deploy::cluster::{Client, Cluster, new_request_id};
 use vp_proto::status::{Gate, PlanReport};
 use vp_proto::v1::DrainRequest;
 
-use super::mutations::{find_node, print_accepted};
+use super::mutations::print_accepted;
+use super::node_names::find_node;
 use crate::arguments::DrainArguments;
 use crate::failure::{EXIT_DEGRADED, Exit};
 use crate::terminal::{Screen, start_spinner};

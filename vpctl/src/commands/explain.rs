@@ -1,19 +1,28 @@
 //! `plan` and `explain` show the leader's planned actions, what it waits for, and why.
 
+use std::slice;
+
 use serde_json::json;
 use vp_common::clock::moment;
 use vp_deploy::cluster::{Client, Cluster};
 use vp_proto::status::{
-    Event, Explanation, Gate, GroupExplanation, LastExit, PlanReport, PodStatus, Replacement,
+    ClusterStatus, CoordinatorStatus, Event, Explanation, Gate, GroupExplanation, LastExit,
+    NodeStatus, PlanReport, PodStatus, Replacement, ServiceStatus, SlotStatus,
 };
 use vp_proto::v1::{ExplainGroupRequest, ExplainRequest, SlotRef};
+use vp_store::jobs::find_by_prefix;
 
-use super::events;
+use super::node_names::find_node;
+use super::{events, jobs};
 use crate::arguments::GROUPS;
+use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::terminal::{Screen, Style};
 use crate::view::table::Table;
 use crate::view::{self, groups, render_lines, status};
+
+/// A shorter name of hex digits, such as `db`, is more likely that of a role.
+const MIN_JOB_PREFIX_CHARS: usize = 4;
 
 /// Prints the plan and the gates.
 pub async fn show_plan(cluster: &Cluster, screen: &Screen) -> Exit {
@@ -53,25 +62,127 @@ fn render_gates(gates: &[Gate], screen: &Screen) -> String {
     screen.render_section("WAITING", &table.render(screen))
 }
 
-/// Prints the explanation of a group, of one slot, or of the pods with this name.
-pub async fn explain(cluster: &Cluster, screen: &Screen, name: &str) -> Exit {
+/// Explains a job or a part of the cluster. A job needs no coordinator.
+pub async fn run(
+    context: &Context,
+    cluster: impl Fn() -> Result<Cluster, Failure>,
+    screen: &Screen,
+    name: &str,
+) -> Exit {
+    if name.len() < MIN_JOB_PREFIX_CHARS || !name.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return explain_in_cluster(&cluster()?, screen, name).await;
+    }
+
+    let find_job = async { Ok::<_, Failure>(find_by_prefix(&context.store().await?, name).await?) };
+    let job_error = match find_job.await {
+        Ok(job) => return jobs::explain(screen, &job),
+        Err(failure) => failure,
+    };
+    // The name of a role can look like a job's id.
+    let Ok(cluster) = cluster() else { return Err(job_error) };
+    explain_in_cluster(&cluster, screen, name).await.or(Err(job_error))
+}
+
+async fn explain_in_cluster(cluster: &Cluster, screen: &Screen, name: &str) -> Exit {
     if GROUPS.contains(&name) {
         return explain_group(cluster, screen, name).await;
     }
-    let slot_error = match explain_slot(cluster, screen, name).await {
-        Err(failure @ (Failure::Usage(_) | Failure::Refused(_))) => failure,
+    let unknown = match explain_slot(cluster, screen, name).await {
+        Err(refusal @ Failure::Refused(_)) => refusal,
+        Err(Failure::Usage(_)) => Failure::with_advice(
+            format!("no slot, role, instance, group or job is named {name}"),
+            "`vpctl roles`, `vpctl nodes` and `vpctl jobs list` list them",
+        ),
         result => return result,
     };
 
-    let pods = find_pods(cluster, name).await;
-    let Some(PodStatus { name, namespace, .. }) = pods.iter().min_by_key(|pod| pod.healthy) else {
-        return Err(slot_error);
+    let status = cluster.status().await?;
+    let pods = select_pods(&status, name);
+    if let Some(pod) = pods.iter().min_by_key(|pod| pod.healthy) {
+        return explain_pods(screen, &pods, pod);
+    }
+    if let Some(service) = status.services.iter().find(|service| service.role == name) {
+        return explain_role(screen, &status, service, cluster.plan().await?);
+    }
+    if let Some(coordinator) = find_coordinator(&status, name) {
+        let text = status::render_coordinators(slice::from_ref(coordinator), screen);
+        return view::show(screen, &json!({"coordinator": coordinator}), &text);
+    }
+
+    let instance = match find_node(&status, name) {
+        Err(ambiguous @ Failure::Usage(_)) => return Err(ambiguous),
+        instance => instance.ok(),
     };
+    let node = status.nodes.iter().find(|node| Some(&node.instance) == instance.as_ref());
+    explain_node(screen, &status, node.ok_or(unknown)?, cluster.plan().await?)
+}
+
+fn find_coordinator<'a>(status: &'a ClusterStatus, name: &str) -> Option<&'a CoordinatorStatus> {
+    status.coordinators.iter().find(|coordinator| coordinator.instance.as_deref() == Some(name))
+}
+
+fn explain_role(
+    screen: &Screen,
+    status: &ClusterStatus,
+    service: &ServiceStatus,
+    plan: PlanReport,
+) -> Exit {
+    let mut slots = status.slots.clone();
+    slots.retain(|slot| slot.role == service.role);
+    let gates = select_gates(plan.gates, &service.role, &slots);
+
+    let text = [
+        status::render_services(slice::from_ref(service), screen),
+        render_gates(&gates, screen),
+        render_slots(&slots, screen),
+    ];
+    view::show(screen, &json!({"service": service, "slots": slots, "gates": gates}), &text.concat())
+}
+
+fn explain_node(
+    screen: &Screen,
+    status: &ClusterStatus,
+    node: &NodeStatus,
+    plan: PlanReport,
+) -> Exit {
+    let mut slots = status.slots.clone();
+    slots.retain(|slot| slot.instance.as_ref() == Some(&node.instance));
+    let gates = select_gates(plan.gates, &node.instance, &slots);
+    let mut replacements = plan.replacements;
+    replacements.retain(|replacement| replacement.instance == node.instance);
+
+    let text = [
+        status::render_nodes(slice::from_ref(node), screen),
+        render_replacements(&replacements, screen),
+        render_gates(&gates, screen),
+        render_slots(&slots, screen),
+    ];
+    let output =
+        json!({"node": node, "slots": slots, "replacements": replacements, "gates": gates});
+    view::show(screen, &output, &text.concat())
+}
+
+/// Keeps the gates that block `subject` or one of its slots.
+fn select_gates(mut gates: Vec<Gate>, subject: &str, slots: &[SlotStatus]) -> Vec<Gate> {
+    let is_slot = |name: &str| slots.iter().any(|slot| slot.slot == name);
+    gates.retain(|gate| gate.subject == subject || is_slot(&gate.subject));
+    gates
+}
+
+fn render_slots(slots: &[SlotStatus], screen: &Screen) -> String {
+    let Some(SlotStatus { slot, .. }) = slots.first() else { return String::new() };
+    let table = status::render_slots(slots, screen, true);
+    format!("\n{table}\n`vpctl explain {slot}` says more about one slot\n")
+}
+
+/// The advice names `example`, which should be a pod that is not healthy.
+fn explain_pods(screen: &Screen, pods: &[PodStatus], example: &PodStatus) -> Exit {
+    let PodStatus { name, namespace, .. } = example;
     let text = format!(
         "{}\n  Kubernetes places and restarts these pods. Details:\n  \
          kubectl --namespace {namespace} describe pod {name}\n  \
          kubectl --namespace {namespace} logs {name}\n",
-        status::render_pods(&pods, screen)
+        status::render_pods(pods, screen)
     );
     view::show(screen, &json!({"pods": pods}), &text)
 }
@@ -82,7 +193,7 @@ async fn explain_group(cluster: &Cluster, screen: &Screen, name: &str) -> Exit {
 
     let GroupExplanation { group, sentences, history: events } = &explanation;
     let text = [
-        groups::render(std::slice::from_ref(group), true, screen).concat(),
+        groups::render(slice::from_ref(group), true, screen).concat(),
         if sentences.is_empty() {
             String::new()
         } else {
@@ -110,7 +221,8 @@ async fn explain_slot(cluster: &Cluster, screen: &Screen, name: &str) -> Exit {
 /// If a command for slots refused `name` and pods have that name, explains what to use instead.
 pub async fn add_pod_advice(cluster: &Cluster, name: &str, result: Exit) -> Exit {
     if matches!(result, Err(Failure::Usage(_) | Failure::Refused(_)))
-        && let Some(PodStatus { namespace, app, .. }) = find_pods(cluster, name).await.first()
+        && let Ok(status) = cluster.status().await
+        && let Some(PodStatus { namespace, app, .. }) = select_pods(&status, name).first()
     {
         let advice = format!(
             "`kubectl --namespace {namespace} logs deployment/{app}` shows its log; \
@@ -121,17 +233,16 @@ pub async fn add_pod_advice(cluster: &Cluster, name: &str, result: Exit) -> Exit
     result
 }
 
-/// Finds pods by their own name, their deployment or their service. It finds none if no coordinator
-/// responds.
-async fn find_pods(cluster: &Cluster, name: &str) -> Vec<PodStatus> {
-    let pods = cluster.status().await.unwrap_or_default().pods.into_iter();
+/// Selects pods by their own name, their deployment or their service.
+fn select_pods(status: &ClusterStatus, name: &str) -> Vec<PodStatus> {
+    let pods = status.pods.iter().cloned();
     pods.filter(|pod| [&*pod.service, &pod.app, &pod.name].contains(&name)).collect()
 }
 
 fn render_explanation(explanation: &Explanation, screen: &Screen) -> String {
     let mut text = String::new();
     if let Some(slot) = &explanation.slot {
-        text += &status::render_slots(std::slice::from_ref(slot), screen, true);
+        text += &status::render_slots(slice::from_ref(slot), screen, true);
         if let Some(proof) = &slot.last_proof {
             text += &format!("  proof for the last move: {proof}\n");
         }

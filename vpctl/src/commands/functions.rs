@@ -16,7 +16,7 @@ use super::recipes::abbreviate;
 use crate::arguments::{FunctionsArguments, FunctionsCommand};
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
-use crate::terminal::Screen;
+use crate::terminal::{Screen, confirm_deletion};
 use crate::view::units::format_size;
 use crate::view::{self, table::Table};
 
@@ -44,7 +44,10 @@ pub async fn run(context: &Context, screen: &Screen, arguments: FunctionsArgumen
             };
             screen.run_interruptibly(Box::pin(work), "the same command finishes the work").await
         }
-        FunctionsCommand::Remove { name } => remove(store, screen, &name).await,
+        FunctionsCommand::Remove { name, yes } => {
+            confirm_deletion(screen, &format!("This removes the function {name}."), yes).await?;
+            remove(store, screen, &name).await
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use vp_deploy::cluster::{Client, Cluster};
-use vp_proto::v1::{LogPart, LogsRequest};
+use vp_proto::v1::{LogPart, LogsRequest, SlotRef};
 
 use super::explain::parse_slot;
 use crate::failure::{Exit, Failure};
@@ -16,11 +16,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 pub async fn run(
     cluster: &Cluster,
     screen: &Screen,
-    slot: &str,
+    name: &str,
     follow: bool,
     lines: usize,
 ) -> Exit {
-    let slot = parse_slot(slot)?;
+    let slot = find_slot(cluster, name).await?;
     let read = async |after| {
         let request = LogsRequest { slot: Some(slot.clone()), after };
         cluster.call_leader("logs", Client::logs, request).await.map_err(Failure::from)
@@ -32,6 +32,22 @@ pub async fn run(
         return Ok(0);
     }
     until_ctrl_c(follow_log(read, screen, part)).await.unwrap_or(Ok(0))
+}
+
+/// A role stands for its slot, if it has only one.
+async fn find_slot(cluster: &Cluster, name: &str) -> Result<SlotRef, Failure> {
+    let not_a_slot = match parse_slot(name) {
+        Ok(slot) => return Ok(slot),
+        Err(failure) => failure,
+    };
+
+    let slots = cluster.status().await?.slots.into_iter().filter(|slot| slot.role == name);
+    let names: Vec<_> = slots.map(|slot| slot.slot).collect();
+    match names.as_slice() {
+        [] => Err(not_a_slot),
+        [only] => parse_slot(only),
+        _ => Err(Failure::Usage(format!("choose a slot of {name}: {}", names.join(", ")))),
+    }
 }
 
 /// Points to the archive, which knows more names and needs neither a leader nor the slot's node.

@@ -21,6 +21,7 @@ mod kubeconfig;
 mod log_archive;
 mod logs;
 mod mutations;
+mod node_names;
 mod recipes;
 mod repair;
 mod resize;
@@ -112,7 +113,7 @@ async fn dispatch(arguments: Arguments, context: &Context, screen: &Screen) -> E
         Command::Roles => status::list_roles(&cluster()?, screen).await,
         Command::Events { follow, after } => events::run(&cluster()?, screen, follow, after).await,
         Command::Plan => explain::show_plan(&cluster()?, screen).await,
-        Command::Explain { slot } => explain::explain(&cluster()?, screen, &slot).await,
+        Command::Explain { name } => explain::run(context, cluster, screen, &name).await,
         Command::Logs(LogsArguments {
             name: Some(slot),
             since: None,

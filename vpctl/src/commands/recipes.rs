@@ -11,7 +11,7 @@ use vp_store::{ClusterStore, Store};
 use crate::arguments::{Format, RecipesArguments, RecipesCommand};
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
-use crate::terminal::Screen;
+use crate::terminal::{Screen, confirm_deletion};
 use crate::view::{self, table::Table};
 
 /// One row of `recipes list`.
@@ -30,7 +30,10 @@ pub async fn run(context: &Context, screen: &Screen, arguments: RecipesArguments
             let source = read_file(&file)?;
             add(&context.store().await?, screen, &source, replace).await
         }
-        RecipesCommand::Remove { name } => remove(&context.store().await?, screen, &name).await,
+        RecipesCommand::Remove { name, yes } => {
+            confirm_deletion(screen, &format!("This removes the recipe {name}."), yes).await?;
+            remove(&context.store().await?, screen, &name).await
+        }
         RecipesCommand::DeleteDamaged => delete_damaged(&context.store().await?, screen).await,
         RecipesCommand::Schema => {
             screen.print_data(&format!("{:#}", recipe::schema().as_value()));

@@ -12,13 +12,14 @@ use vp_store::web::streams::{Notice, StreamSummary, StreamWithKey};
 use vp_store::{Listing, Store};
 
 use super::jobs::{rows, wait_for_job};
+use super::user::warn_of_unknown_owner;
 use crate::arguments::{ExportArguments, StreamRowsArguments, StreamsArguments, StreamsCommand};
 use crate::context::Context;
 use crate::failure::Exit;
-use crate::terminal::Screen;
+use crate::terminal::{Screen, confirm_deletion};
 use crate::view;
 use crate::view::table::Table;
-use crate::view::units::format_duration;
+use crate::view::units::{format_duration, to_unix_ms};
 
 /// Looking for a new broadcast is a listing, which S3 bills like a write.
 const OFF_AIR_POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -26,6 +27,8 @@ const OFF_AIR_POLL_INTERVAL: Duration = Duration::from_secs(2);
 pub async fn run(context: &Context, screen: &Screen, arguments: StreamsArguments) -> Exit {
     let owner = arguments.owner.as_deref().unwrap_or(context.first_user());
     let web = context.cluster_store().await?;
+    warn_of_unknown_owner(&web, screen, arguments.owner.as_deref()).await;
+
     match arguments.command {
         StreamsCommand::Create(options) => {
             show_key(screen, &web.create_stream(owner, options).await?)
@@ -41,8 +44,11 @@ pub async fn run(context: &Context, screen: &Screen, arguments: StreamsArguments
             let path = web.find_stream(owner, &stream).await?;
             show_key(screen, &web.replace_stream_key(&path).await?)
         }
-        StreamsCommand::Delete { stream } => {
+        StreamsCommand::Delete { stream, yes } => {
             let path = web.find_stream(owner, &stream).await?;
+            let question = format!("This deletes the stream {stream}, with its key and its link.");
+            confirm_deletion(screen, &question, yes).await?;
+
             web.delete_stream(&path).await?;
             let text = format!(
                 "stream {stream} is deleted; its recordings stay, and its archive stays as {}\n",
@@ -51,10 +57,6 @@ pub async fn run(context: &Context, screen: &Screen, arguments: StreamsArguments
             view::show(screen, &json!({"id": path.id, "deleted": true}), &text)
         }
     }
-}
-
-fn to_unix_ms(age: Duration) -> u64 {
-    unix_ms().saturating_sub(age.as_millis() as u64)
 }
 
 async fn print_rows(

@@ -35,7 +35,7 @@ pub fn find_implied_region(flags: &ContextArguments) -> Option<String> {
 fn find_named_directory(flags: &ContextArguments) -> Option<PathBuf> {
     let by_name = || flags.region_name.as_deref().map(state_of);
     let by_variable = || read_variable("VP_STATE").map(PathBuf::from);
-    flags.state.clone().or_else(by_name).or_else(by_variable)
+    flags.state_dir.clone().or_else(by_name).or_else(by_variable)
 }
 
 /// Lists the regions that the user may mean, which is none if anything names a cluster.

@@ -163,7 +163,7 @@ pub(super) fn describe_coordinator(coordinator: &CoordinatorStatus) -> Cell {
 }
 
 /// Renders the nodes by group and zone.
-pub(super) fn render_nodes(nodes: &[NodeStatus], screen: &Screen) -> String {
+pub fn render_nodes(nodes: &[NodeStatus], screen: &Screen) -> String {
     let mut zone_above = None;
     let table = Table::indented(nodes)
         .column("GROUP", |node| &node.group)

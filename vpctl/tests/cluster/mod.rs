@@ -158,6 +158,45 @@ async fn the_last_lines_of_a_log_are_printed() {
     assert_eq!(*calls.lock().unwrap(), ["logs kafka-2 None"]);
 }
 
+/// A leader with `kafka-1` and `driver-1` on `i-0ab`, and `kafka-2` on `i-0cde`.
+fn leader_with_slots() -> FakeCoordinator {
+    let mut coordinator = leader(Health::Healthy);
+    for (role, index, instance) in
+        [("kafka", 1, "i-0ab"), ("kafka", 2, "i-0cde"), ("driver", 1, "i-0ab")]
+    {
+        coordinator.status.slots.push(SlotStatus {
+            slot: format!("{role}-{index}"),
+            role: role.into(),
+            instance: Some(instance.into()),
+            ..Default::default()
+        });
+    }
+    coordinator.status.services.push(ServiceStatus { role: "kafka".into(), ..Default::default() });
+    coordinator
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn logs_take_a_role_if_it_has_one_slot() {
+    let (address, calls) = serve(leader_with_slots());
+    run(&mut vpctl(&address, "logs driver"), 0, &[]);
+    run(&mut vpctl(&address, "logs kafka"), 64, &["kafka-1, kafka-2"]);
+    assert_eq!(*calls.lock().unwrap(), ["logs driver-1 None"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_role_or_an_instance_is_explained_with_its_own_slots_and_gates() {
+    let (address, _) = serve(leader_with_slots());
+    for (name, shown, hidden) in [
+        ("kafka", ["kafka-1", "nodes are still joining"], "driver-1"),
+        ("i-0a", ["kafka-1", "driver-1"], "nodes are still joining"),
+        ("i-0cde", ["kafka-2", "nodes are still joining"], "kafka-1"),
+    ] {
+        let text = run(&mut vpctl(&address, &format!("explain {name}")), 0, &[]);
+        assert!(shown.iter().all(|part| text.contains(part)) && !text.contains(hidden), "{text}");
+    }
+    run(&mut vpctl(&address, "explain kafak"), 1, &["no slot, role, instance, group or job"]);
+}
+
 fn write_spec(text: &str) -> tempfile::NamedTempFile {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), text).unwrap();

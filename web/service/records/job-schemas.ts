@@ -110,6 +110,16 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "required": ["task", "attempt", "reason"],
     "type": "object",
   },
+  "Import": {
+    "properties": {
+      "destination": {"anyOf": [{"$ref": "#/$defs/Location"}, {"type": "null"}]},
+      "owner": {"type": "string"},
+      "request": {"type": "string"},
+      "source": {"$ref": "#/$defs/Upload"},
+    },
+    "required": ["owner", "request", "source"],
+    "type": "object",
+  },
   "Interval": {
     "properties": {
       "from_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
@@ -275,6 +285,12 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       {"const": "unclosed", "type": "string"},
       {"const": "held", "type": "string"},
       {"const": "bug", "type": "string"},
+      {"const": "bad_input", "type": "string"},
+      {"const": "bad_recipe", "type": "string"},
+      {"const": "function_failed", "type": "string"},
+      {"const": "crashed", "type": "string"},
+      {"const": "exhausted", "type": "string"},
+      {"const": "unavailable", "type": "string"},
     ],
   },
   "Retention": {
@@ -305,11 +321,16 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
   },
   "State": {"enum": ["processing", "done", "failed", "cancelled"], "type": "string"},
   "Submitted": {
-    "anyOf": [{"$ref": "#/$defs/Upload"}, {"$ref": "#/$defs/Broadcast"}],
+    "anyOf": [
+      {"$ref": "#/$defs/Upload"},
+      {"$ref": "#/$defs/Broadcast"},
+      {"$ref": "#/$defs/Import"},
+    ],
     "properties": {
       "edits": {"type": ["string", "null"]},
       "file_name": {"type": ["string", "null"]},
       "job": {"$ref": "#/$defs/JobId"},
+      "metadata": {"additionalProperties": {"type": "string"}, "type": "object"},
       "recipe": {"type": "string"},
       "recipe_version": {"type": ["string", "null"]},
       "submitted_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},

@@ -10,6 +10,8 @@ export const keys = {
   STATUS: "status.json",
   HISTORY: "history.json",
   OWNERS: "owners/",
+  BATCH_ACCESS: "batch-access.json",
+  AWAITED_UPLOADS: "web/awaited/",
   USERS: "web/users/",
   SETTINGS: "web/settings.json",
   LIVE_INGEST: "web/live-ingest.json",
@@ -42,6 +44,9 @@ export const keys = {
   // An empty marker that exists from the submission until the job is closed.
   open: (job: string) =>
     `open/${job}`,
+  // Tells the driver that `ingest` has failed the job. The driver counts it, and deletes this.
+  refused: (job: string) =>
+    `open/refused.${job}`,
   // An empty marker. `rank` falls with the time of submission, so S3 lists the newest first.
   newest: (rank: string, job: string) =>
     `newest/${rank}-${job}`,
@@ -150,7 +155,7 @@ export const keys = {
   // Exists if somebody has asked to cancel the batch.
   batch_cancel: (batch: string) =>
     `batch-state/${batch}/cancel`,
-  // Holds the `Reference` of a batch's job, until that has ended.
+  // Holds the `Reference` of a batch's job until that has ended, or an import's `Submitted`.
   reference: (job: string) =>
     `references/${job}`,
   // Holds the PNG with this SHA-256. It expires 90 days after it was last written.
@@ -180,9 +185,18 @@ export const keys = {
   // Exists if that invitation has been used.
   used_invitation: (sha256: string) =>
     `web/tokens/${sha256}.used`,
-  // Holds a job's `Share`.
-  share: (job: string) =>
-    `web/shares/${job}.json`,
+  // Holds the `Share` of the job or the stream with this id.
+  share: (id: string) =>
+    `web/shares/${id}.json`,
+  // An empty marker by which an owner's links are listed.
+  share_marker: (owner: string, id: string) =>
+    `web/share-markers/${owner}/${id}`,
+  // Holds an owner's `SearchIndex`.
+  search_index: (owner: string) =>
+    `web/search/${owner}.json`,
+  // An empty marker that exists while the web app waits for the one PUT of an upload.
+  awaited_upload: (owner: string, id: string) =>
+    `web/awaited/${owner}/${id}`,
   // Holds a `Stream`.
   stream: (owner: string, stream: string) =>
     `web/streams/${owner}/${stream}`,

@@ -39,6 +39,14 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "required": ["action", "outcome", "details"],
     "type": "object",
   },
+  "BatchAccess": {
+    "properties": {
+      "destinations": {"items": {"$ref": "#/$defs/Location"}, "type": "array"},
+      "sources": {"items": {"$ref": "#/$defs/Location"}, "type": "array"},
+    },
+    "required": ["sources", "destinations"],
+    "type": "object",
+  },
   "CachedSum": {
     "properties": {
       "bytes": {"format": "uint64", "minimum": 0, "type": "integer"},
@@ -134,6 +142,17 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "required": ["user", "expires_unix_ms"],
     "type": "object",
   },
+  "JobSummary": {
+    "properties": {
+      "job": {"type": "string"},
+      "metadata": {"additionalProperties": {"type": "string"}, "type": "object"},
+      "name": {"type": "string"},
+      "state": {"$ref": "#/$defs/SearchState"},
+      "submitted_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
+    },
+    "required": ["job", "submitted_unix_ms", "state", "name"],
+    "type": "object",
+  },
   "Lifecycle": {
     "oneOf": [
       {"enum": ["ready"], "type": "string"},
@@ -145,6 +164,11 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
   "LiveIngest": {
     "properties": {"rtmp": {"type": "string"}, "srt": {"type": "string"}},
     "required": ["rtmp", "srt"],
+    "type": "object",
+  },
+  "Location": {
+    "properties": {"bucket": {"type": "string"}, "prefix": {"type": "string"}},
+    "required": ["bucket", "prefix"],
     "type": "object",
   },
   "NodeStatus": {
@@ -224,14 +248,26 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "required": ["failures", "failed_jobs"],
     "type": "object",
   },
+  "SearchIndex": {
+    "properties": {
+      "jobs": {"items": {"$ref": "#/$defs/JobSummary"}, "type": "array"},
+      "listed_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "reconciled_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
+    },
+    "required": ["listed_unix_ms", "reconciled_unix_ms", "jobs"],
+    "type": "object",
+  },
+  "SearchState": {"enum": ["open", "done", "failed", "cancelled"], "type": "string"},
   "Share": {
     "properties": {
-      "expires_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
-      "grant": {"$ref": "#/$defs/Grant"},
+      "expires_unix_ms": {"format": "uint64", "minimum": 0, "type": ["integer", "null"]},
+      "grants": {"items": {"$ref": "#/$defs/Grant"}, "type": "array"},
+      "includes_archive": {"default": false, "type": "boolean"},
+      "owner": {"type": "string"},
       "secret": {"type": "string"},
-      "submitted_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "submitted_unix_ms": {"format": "uint64", "minimum": 0, "type": ["integer", "null"]},
     },
-    "required": ["secret", "expires_unix_ms", "submitted_unix_ms", "grant"],
+    "required": ["owner", "secret", "grants"],
     "type": "object",
   },
   "SlotStatus": {
@@ -279,6 +315,8 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       "admin": {"type": "boolean"},
       "epoch": {"default": 0, "format": "uint64", "minimum": 0, "type": "integer"},
       "keep_days": {"format": "uint64", "minimum": 0, "type": ["integer", "null"]},
+      "kept_epoch": {"format": "uint64", "minimum": 0, "type": ["integer", "null"]},
+      "kept_tokens": {"items": {"type": "string"}, "type": "array"},
       "oidc": {"type": ["string", "null"]},
       "password": {"type": ["string", "null"]},
       "quota_bytes": {"format": "uint64", "minimum": 0, "type": ["integer", "null"]},

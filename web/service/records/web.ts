@@ -34,6 +34,13 @@ export interface AuditEntry {
   user?: string | null;
 }
 
+// What `config.yaml` allows batches to reach. IAM enforces it, and the record `batch-access.json`
+// lets `vpctl` and the web app refuse work that would fail.
+export interface BatchAccess {
+  destinations: Location[];
+  sources: Location[];
+}
+
 // The web app's sum of the older markers with one prefix. A deletion makes it too high.
 export interface CachedSum {
   bytes: number;
@@ -97,7 +104,7 @@ export interface CoordinatorStatus {
 export interface Grant {
   // The user's epoch at that time. It rises with a new password, and when the user is removed.
   epoch: number;
-  // The id of the token, if a script made the call. Its record must still exist.
+  // The id of the token, if a script made the call. It must still exist, or be kept.
   token?: string | null;
 }
 
@@ -123,6 +130,15 @@ export interface Invitation {
   user: string;
 }
 
+// What a filter needs to know about a job. It changes no more once the job is over.
+export interface JobSummary {
+  job: string;
+  metadata?: Record<string, string>;
+  name: string;
+  state: SearchState;
+  submitted_unix_ms: number;
+}
+
 // A node's lifecycle state. A node that was removed is no longer in the cluster state.
 export type Lifecycle =
   "ready" | "draining" | "lost" | "fenced";
@@ -131,6 +147,13 @@ export type Lifecycle =
 export interface LiveIngest {
   rtmp: string;
   srt: string;
+}
+
+// A directory in S3.
+export interface Location {
+  bucket: string;
+  // The prefix is empty, or ends with a slash.
+  prefix: string;
 }
 
 export interface NodeStatus {
@@ -210,14 +233,33 @@ export interface Sample {
   workers?: number | null;
 }
 
+// The summaries of all jobs of one owner, newest first. It can still have deleted jobs.
+export interface SearchIndex {
+  jobs: JobSummary[];
+  // When the newest markers were last listed.
+  listed_unix_ms: number;
+  // When all of the owner's markers were last listed.
+  reconciled_unix_ms: number;
+}
+
+// The states by which jobs are found. A job is `open` until it is over.
+export type SearchState =
+  "open" | "done" | "failed" | "cancelled";
+
 // A share link. It is kept in the cluster's bucket, because workers can write to the results.
 export interface Share {
-  expires_unix_ms: number;
-  grant: Grant;
+  // Without this, the link does not expire.
+  expires_unix_ms?: number | null;
+  // The link ends with any of these: the one that has made it, and those that have widened it.
+  grants: Grant[];
+  // Whether the link of a stream also plays its archive.
+  includes_archive: boolean;
+  owner: string;
   // Anybody who has this part of the link can watch the video.
   secret: string;
-  // Ties the link to one submission, because a video that is uploaded again can get the same id.
-  submitted_unix_ms: number;
+  // Ties a job's link to one submission, because a video that is uploaded again can get the same
+  // id. The link of a stream has none.
+  submitted_unix_ms?: number | null;
 }
 
 export interface SlotStatus {
@@ -270,10 +312,16 @@ export interface StreamOptions {
 export interface User {
   // An administrator sees the cluster's instances, alarms and history.
   admin?: boolean;
-  // Sessions, tokens, stream keys and share links end when this number changes.
+  // Sessions and tokens end when this number changes, as do stream keys and share links that are
+  // not kept.
   epoch: number;
   // A video is deleted this many days after its job ended.
   keep_days?: number | null;
+  // Share links and stream keys that were granted since this epoch stay valid. If it is missing,
+  // only those of the current epoch are.
+  kept_epoch?: number | null;
+  // The ids of deleted tokens whose share links and stream keys stay valid.
+  kept_tokens?: string[];
   // The OpenID provider's issuer URL and its id for the person, if they sign in there.
   oidc?: string | null;
   // The password's hash, as a PHC string.
@@ -305,7 +353,7 @@ export interface WebSettings {
   webhook?: WebhookSettings | null;
 }
 
-// A job's record `webhook.json` or `webhook-stalled.json`.
+// A job's record `webhook.json`. Each earlier message has one too, such as `webhook-stalled.json`.
 export interface WebhookDelivery {
   attempts: number;
   // When the next attempt is due, unless the message has been delivered.
@@ -338,6 +386,7 @@ export interface RecordTypes {
   ApiToken: ApiToken;
   ArchiveUsage: ArchiveUsage;
   AuditEntry: AuditEntry;
+  BatchAccess: BatchAccess;
   CachedSum: CachedSum;
   Catalog: Catalog;
   CatalogEntry: CatalogEntry;
@@ -347,7 +396,9 @@ export interface RecordTypes {
   History: History;
   Identity: Identity;
   Invitation: Invitation;
+  JobSummary: JobSummary;
   LiveIngest: LiveIngest;
+  Location: Location;
   NodeStatus: NodeStatus;
   Notice: Notice;
   OidcSettings: OidcSettings;
@@ -356,6 +407,7 @@ export interface RecordTypes {
   Reservation: Reservation;
   Reservations: Reservations;
   Sample: Sample;
+  SearchIndex: SearchIndex;
   Share: Share;
   SlotStatus: SlotStatus;
   StatusEvent: StatusEvent;

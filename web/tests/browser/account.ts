@@ -22,6 +22,7 @@ test("the menu creates a token that works, and revokes it", async () => {
       .status;
   assert.equal(await status(), 200);
   await page.getByRole("button", { name: "Delete the token backup script" }).click();
+  await page.getByRole("button", { name: "Delete token" }).click();
   await page.getByText("backup script").waitFor({ state: "detached" });
   assert.equal(await status(), 401);
 });
@@ -37,7 +38,7 @@ test("a damaged catalog of recipes is named on the page", async (context) => {
 
 test("the menu discards unfinished uploads, changes the password and signs out", async () => {
   const headers = { cookie: await harness.createUser("paul") };
-  const body = JSON.stringify({ name: "lost.mp4", bytes: 5e9, recipe: "web" });
+  const body = JSON.stringify({ name: "lost.mp4", bytes: 5e9, recipe: "web", multipart: true });
   await fetch(`${harness.url}/api/uploads`, { method: "POST", headers, body });
   const page = await newPage(browser, { viewport: PHONE });
   await page.goto(harness.url);

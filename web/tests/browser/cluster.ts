@@ -1,4 +1,4 @@
-// The cluster panel on large and small screens.
+// The cluster page on large and small screens.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -6,7 +6,8 @@ import type { ClusterStatus } from "../../service/records.ts";
 import {
   DESKTOP,
   findAccessibilityViolations,
-  findCard,
+  findRow,
+  measureOverflow,
   newPage,
   openSignedIn,
   PHONE,
@@ -23,8 +24,8 @@ test("60 workers fit on a screen, no name is broken or cut, and a click lists al
   const reasons = ["62 of 63 kube-proxy healthy", "1 of 2 redis pods healthy"];
   await writeStatus(large, { health: "degraded", reasons });
   for (const viewport of [{ width: 360, height: 740 }, DESKTOP]) {
-    const page = await openApp(await newPage(browser, { viewport }));
-    const panel = page.getByRole("complementary").getByRole("article").first();
+    const page = await openApp(await newPage(browser, { viewport }), "/cluster");
+    const panel = page.getByRole("region", { name: "Instances" }).getByRole("article");
     await panel.getByText("Not ready: redis-1, kube-proxy-63.").waitFor();
     const zone = panel.getByRole("list", { name: "Instances in us-east-1c" });
     assert.deepEqual((await zone.getByRole("listitem").allInnerTexts()).slice(2), [
@@ -39,6 +40,8 @@ test("60 workers fit on a screen, no name is broken or cut, and a click lists al
     assert.match(await panel.innerText(), /kube-controller-manager-2.*kubelet-63/s);
     assert.deepEqual(await panel.evaluate(findBrokenNames), []);
 
+    assert.equal(await measureOverflow(page), 0);
+    await page.getByRole("link", { name: "Videos" }).click();
     const menu = page.getByLabel("Recipe");
     await menu.getByRole("option").first().waitFor({ state: "attached" });
     const width = (await menu.boundingBox())?.width ?? 0;
@@ -84,18 +87,20 @@ test("phone and desktop show the cluster, its changes, and that a report is old"
       await newPage(browser, { viewport, colorScheme, reducedMotion: "reduce" }),
     );
     await page.getByText(/\b6 instances, 1 can fail without downtime/).waitFor();
+    await findRow(page, "finished.mov").waitFor();
+    assert.deepEqual(await findAccessibilityViolations(page), []);
+    assert.equal(await measureOverflow(page), 0);
 
+    await page.getByRole("link", { name: "Cluster" }).click();
     const zone = page.getByRole("list", { name: "Instances in us-east-1b" });
+    await zone.waitFor();
     assert.deepEqual(await zone.getByRole("listitem").allInnerTexts(), [
       "i-0119f · leader\ncoordinator 2",
       "i-07c41 · failed",
       "i-0f1a7\nkafka-2\nspark-worker-2\nzookeeper-2\nredis-1 (not ready)\nkubernetes",
     ]);
-    await findCard(page, "finished.mov").waitFor();
     assert.deepEqual(await findAccessibilityViolations(page), []);
-
-    const overflow = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
-    assert.ok(overflow <= 0, `the page is ${overflow} pixels too wide`);
+    assert.equal(await measureOverflow(page), 0);
     if (viewport === PHONE) continue;
 
     await write({
@@ -125,7 +130,7 @@ test("an administrator sees the alarms and the last day, and others one line", a
   const alarms = [{ code: "crash_loop", subject: "kafka-2", text: "its process has exited" }];
   await writeStatus(buildStatus(Date.now()), { health: "degraded", alarms });
 
-  const page = await openApp();
+  const page = await openApp(undefined, "/cluster");
   assert.equal(
     await page.getByRole("list", { name: "Alarms" }).innerText(),
     "kafka-2: its process has exited\nvpctl alarms runbook crash_loop",
@@ -140,7 +145,8 @@ test("an administrator sees the alarms and the last day, and others one line", a
   assert.deepEqual(await readLegend(), ["unknown", "3", "2", "0"]);
 
   const userPage = await newPage(browser);
-  await openSignedIn(userPage, harness.url, await harness.createUser("uma"));
+  await openSignedIn(userPage, `${harness.url}/cluster`, await harness.createUser("uma"));
   await userPage.getByText("Degraded performance. Videos may take longer").waitFor();
-  assert.equal(await userPage.getByRole("complementary").count(), 0);
+  await userPage.getByText("Administrators see the cluster here").waitFor();
+  assert.equal(await userPage.locator(".cluster, a[href='/cluster']").count(), 0);
 });

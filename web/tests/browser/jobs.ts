@@ -8,6 +8,7 @@ import type { Page } from "playwright-core";
 import {
   findAccessibilityViolations,
   findCard,
+  findRow,
   newPage,
   readStartPosition,
 } from "../support/browser.ts";
@@ -15,7 +16,7 @@ import { buildScalingStatus, buildStatus } from "../support/cluster-status.ts";
 import { submitVideo } from "../support/fake-pipeline.ts";
 import { audioFixture, hlsFixture, mp4Fixture, thumbnailsFixture } from "../support/fixtures.ts";
 import { waitUntil } from "../support/harness.ts";
-import { browser, dropFile, harness, openApp, writeStatus } from "./setup.ts";
+import { browser, dropFile, finishOnCard, harness, openApp, writeStatus } from "./setup.ts";
 
 test("a card shows the progress of a video, and then plays it", async () => {
   const clip = await submitVideo(harness, "Ørsted.mov", Date.now());
@@ -58,10 +59,8 @@ const waitForPlayback = (page: Page, tag = "video") =>
   );
 
 test("HLS plays on a card and behind a share link, and hls.js is loaded only then", async () => {
-  const clip = await submitVideo(harness, "keynote.mkv", Date.now(), "anna", hlsFixture());
-  await clip.plan();
-  await clip.finish();
   const page = await openApp();
+  await finishOnCard(page, "keynote.mkv", "anna", hlsFixture());
   const scripts: string[] = [];
   page.on(
     "request",
@@ -75,13 +74,10 @@ test("HLS plays on a card and behind a share link, and hls.js is loaded only the
     48,
   );
 
-  await findCard(page, "keynote.mkv").getByText("All 10 files").click();
-  await findCard(page, "keynote.mkv").getByRole("link", { name: "hls-360p.m4s" }).waitFor();
   assert.deepEqual(await findAccessibilityViolations(page), []);
 
   await page.context().grantPermissions(["clipboard-read", "clipboard-write"]);
   await page.getByRole("button", { name: "Copy link to keynote.mkv" }).click();
-  await page.getByText("Anybody with the link can watch this video until").waitFor();
   await page.getByText("The link is in the clipboard.").waitFor();
   const guest = await newPage(browser);
   await guest.goto(await page.evaluate(() => navigator.clipboard.readText()));
@@ -89,6 +85,12 @@ test("HLS plays on a card and behind a share link, and hls.js is loaded only the
   assert.deepEqual(await findAccessibilityViolations(guest), []);
   await guest.evaluate(() => document.querySelector("video")?.play());
   await waitForPlayback(guest);
+
+  await findRow(page, "keynote.mkv").getByRole("link").click();
+  await page.getByText("All 10 files").click();
+  await page.getByRole("link", { name: "hls-360p.m4s" }).waitFor();
+  await page.getByText(guest.url(), { exact: true }).waitFor();
+  assert.deepEqual(await findAccessibilityViolations(page), []);
 });
 
 test("rows can be downloaded, and without a video output no frame is shown", async () => {
@@ -98,12 +100,10 @@ test("rows can be downloaded, and without a video output no frame is shown", asy
     ["street.mp4", mp4Fixture()],
     ["trailer.mp4", { outputs: [], files: {} }],
   ] as const) {
-    const clip = await submitVideo(harness, name, Date.now(), "anna", {
+    await finishOnCard(page, name, "anna", {
       outputs: [...outputs, { kind: "rows", name: "cuts.jsonl" }],
       files: { ...files, "cuts.jsonl": rows },
     });
-    await clip.plan();
-    await clip.finish();
 
     const download = page.waitForEvent("download");
     await findCard(page, name).getByRole("link", { name: "Download cuts.jsonl" }).click();
@@ -117,16 +117,14 @@ test("rows can be downloaded, and without a video output no frame is shown", asy
 });
 
 test("audio plays, and thumbnails show their frames", async () => {
+  const page = await openApp();
   for (const [name, fixture] of [
     ["song.flac", audioFixture()],
     ["lecture.mp4", thumbnailsFixture()],
   ] as const) {
-    const clip = await submitVideo(harness, name, Date.now(), "anna", fixture);
-    await clip.plan();
-    await clip.finish();
+    await finishOnCard(page, name, "anna", fixture);
   }
 
-  const page = await openApp();
   await page.getByRole("button", { name: "Play song.flac" }).click();
   await waitForPlayback(page, "audio");
   const frames = findCard(page, "lecture.mp4").getByRole("img", { name: "Frames of lecture.mp4" });
@@ -140,7 +138,7 @@ test("an audio file is not called a video, although its recipe makes an MP4", as
   await clip.plan();
   await clip.finish(null, { video: null, audio: { duration_s: 2 } });
 
-  const card = findCard(await openApp(), "podcast.mp3");
+  const card = findCard(await openApp(undefined, `/videos/${clip.id}`), "podcast.mp3");
   await card.getByText(/Done\. .* of audio/).waitFor();
 });
 
@@ -152,7 +150,10 @@ test("a computer whose clock is years wrong uploads and shows the right day", as
   const page = await newPage(browser, { timezoneId });
   await page.clock.install({ time: new Date("2019-02-03T12:00:00Z") });
   await openApp(page);
-  await page.getByRole("region", { name: "Earlier today" }).getByText("clock.mp4").waitFor();
+  // Only a time of today has no date.
+  await findRow(page, "clock.mp4")
+    .getByText(/^\d\d:\d\d$/)
+    .waitFor();
   await dropFile(page, "late.mp4");
   await findCard(page, "late.mp4").getByText("The video is being read").waitFor();
 });
@@ -178,7 +179,7 @@ test("a connection that stays open and silent is replaced", async () => {
 test("a failure says why, and one click tries again", async () => {
   const clip = await submitVideo(harness, "holiday.mp4", Date.now(), "anna");
   await clip.fail("This MP4 file is incomplete: its index is missing.");
-  const page = await openApp();
+  const page = await openApp(undefined, `/videos/${clip.id}`);
   await findCard(page, "holiday.mp4").getByText("its index is missing").waitFor();
   await findCard(page, "holiday.mp4").getByText("Failed attempts").click();
   await findCard(page, "holiday.mp4")
@@ -196,10 +197,12 @@ test("a job says why it makes no progress, and a warning is not shown as a failu
   await clip.report({ reason: "Waiting for a worker to start.", reason_code: "no_worker" });
   await cut.getByText("Waiting for a worker to start.").waitFor();
   assert.equal(await cut.locator(".warning").count(), 0);
+  await page.getByRole("link", { name: "Cluster" }).click();
   await page.getByText("Workers: 2 ready, 1 unhealthy, 2 booting, 1 leaving (up to 8)").waitFor();
   await page.getByText("spark-worker-6 (stopping)").waitFor();
   assert.deepEqual(await findAccessibilityViolations(page), []);
 
+  await page.goBack();
   await clip.stall("No worker runs.");
   await cut.getByText("No progress. No worker runs.").waitFor();
   await clip.plan();
@@ -214,20 +217,13 @@ test("a job says why it makes no progress, and a warning is not shown as a failu
   await cut.getByText("Done.").waitFor();
   assert.equal(await cut.getAttribute("class"), "");
   assert.deepEqual(await findAccessibilityViolations(page), []);
-  const shared = await page.request.post(`${harness.url}/api/jobs/${clip.id}/share`, {
-    data: { days: 1 },
-  });
-  await page.goto(harness.url + (await shared.json()).share.path);
-  await page.getByText("Note: The file is cut off.").waitFor();
 });
 
 test("a result without an image shows a frame of its video", async () => {
   const page = await openApp();
   const results = { "full.mp4": mp4Fixture(), "excerpt.mp4": mp4Fixture("excerpt") };
   for (const [name, fixture] of Object.entries(results)) {
-    const clip = await submitVideo(harness, name, Date.now(), "anna", fixture);
-    await clip.plan();
-    await clip.finish();
+    await finishOnCard(page, name, "anna", fixture);
     const thumbnail = page.getByRole("img", { name: `Thumbnail of ${name}` });
     // The web app may not read the pixels of a video from S3.
     await waitUntil(`the thumbnail of ${name} is red`, async () => {

@@ -9,38 +9,27 @@ import {
   DESKTOP,
   findAccessibilityViolations,
   findCard,
-  newPage,
-  openSignedIn,
+  measureOverflow,
   PHONE,
   readPosition,
 } from "../support/browser.ts";
 import { buildCatalog } from "../support/catalog.ts";
 import { formatRows, ROWS_NAME, STREAM, submitBroadcast } from "../support/fake-broadcast.ts";
-import { submitVideo } from "../support/fake-pipeline.ts";
 import { defaultFixture, mp4Fixture, previewFiles } from "../support/fixtures.ts";
 import type { Fixture } from "../support/fixtures.ts";
 import { buckets, waitUntil } from "../support/harness.ts";
-import { browser, harness } from "./setup.ts";
+import { finishOnCard, harness, openAppAs, storeStream } from "./setup.ts";
 
 /** The player is limited to 70% of the window's height, so here it has bars left and right. */
 const LOW_WINDOW = { width: 1280, height: 400 };
 const CAT = { label: "cat", box: [0.25, 0.1, 0.75, 0.5] };
 const DOG = { label: "dog", box: [0, 0.6, 0.2, 1] };
 
-/** Each test has a user of its own, so that it sees no other players. */
-async function openAppAs(user: string): Promise<Page> {
-  const page = await newPage(browser);
-  await openSignedIn(page, harness.url, await harness.createUser(user));
-  return page;
-}
-
-async function submitWithRows(name: string, owner: string, media: Fixture, rows: string) {
-  const clip = await submitVideo(harness, name, Date.now(), owner, {
+function finishWithRows(page: Page, name: string, owner: string, media: Fixture, rows: string) {
+  return finishOnCard(page, name, owner, {
     outputs: [...media.outputs, { kind: "rows", name: ROWS_NAME }],
     files: { ...media.files, [ROWS_NAME]: Buffer.from(rows) },
   });
-  await clip.plan();
-  await clip.finish();
 }
 
 const findRows = (card: Locator) =>
@@ -158,22 +147,9 @@ test("a click on a row that the live playlist has passed plays the archive", asy
 
 test("a person picks a time of a stream, watches it and its rows, and exports it", async () => {
   const startUnixMs = new Date("2026-03-01T12:00:00").getTime();
-  const page = await newPage(browser);
-  const cookie = await harness.createUser("tara");
-  const put = (key: string, value: object) =>
-    harness.put(buckets.cluster, key, JSON.stringify(value));
-  const secrets = {
-    key_sha256: "0".repeat(64),
-    srt_passphrase: "0".repeat(32),
-    grant: { epoch: 0 },
-  };
-  await put(keys.stream("tara", STREAM), {
-    ...secrets,
-    name: "Gate",
-    created_unix_ms: 1,
-    keep_s: 7 * 86400,
-  });
-  await put(keys.notice("tara", STREAM), { text: "It has ended.", is_problem: false, unix_ms: 1 });
+  await storeStream("tara", { name: "Gate", keep_s: 7 * 86400 });
+  const notice = { text: "It has ended.", is_problem: false, unix_ms: 1 };
+  await harness.put(buckets.cluster, keys.notice("tara", STREAM), JSON.stringify(notice));
 
   const broadcast = await submitBroadcast(harness, "Monday", "tara", startUnixMs);
   await broadcast.plan();
@@ -181,7 +157,7 @@ test("a person picks a time of a stream, watches it and its rows, and exports it
   await broadcast.pack(5, formatRows([{ time_s: 15, unix_ms: startUnixMs + 15_000, ...DOG }]));
   await broadcast.close();
 
-  await openSignedIn(page, harness.url, cookie);
+  const page = await openAppAs("tara", `/streams/${STREAM}`);
   const card = page.locator("article[data-stream]");
   await card.getByText("Its video is deleted after 7 days.").waitFor();
   await card.getByText("Archive", { exact: true }).click();
@@ -203,8 +179,8 @@ test("a click on a file's row seeks, and its box stays on the frame at any size"
   // The dog is not on the first page that the service sends.
   const padding = Array.from({ length: 60 }, () => ({ time_s: 20, text: "x".repeat(20_000) }));
   const rows = formatRows([{ time_s: 10.2, ...CAT }, ...padding, { time_s: 40.6, ...DOG }]);
-  await submitWithRows("street.mov", "finn", defaultFixture(), rows);
   const page = await openAppAs("finn");
+  await finishWithRows(page, "street.mov", "finn", defaultFixture(), rows);
   const card = findCard(page, "street.mov");
   await card.getByRole("button", { name: "Play street.mov" }).click();
   await pausePlayer(card);
@@ -238,9 +214,9 @@ test("boxes are drawn on HLS, but not on an excerpt, which has other times", asy
   const rows = formatRows([{ time_s: 4.2, ...CAT }]);
   // Like the pipeline's HLS, these segments have timestamps from 10 s on.
   const hls = { outputs: [{ kind: "hls", name: "preview.m3u8" }], files: previewFiles() };
-  await submitWithRows("ladder.mov", "hugo", hls, rows);
-  await submitWithRows("teaser.mov", "hugo", mp4Fixture("excerpt"), rows);
   const page = await openAppAs("hugo");
+  await finishWithRows(page, "ladder.mov", "hugo", hls, rows);
+  await finishWithRows(page, "teaser.mov", "hugo", mp4Fixture("excerpt"), rows);
 
   const ladder = findCard(page, "ladder.mov");
   await ladder.getByRole("button", { name: "Play ladder.mov" }).click();
@@ -264,8 +240,8 @@ test("odd and huge fields neither break nor widen the page", async () => {
     { time_s: 2, box: [0.9, 0, 1, 1], label: "W".repeat(500_000) },
     { time_s: 2, box: "everywhere", label: null, vp_gap: { reason: { toString: 1 } } },
   ]);
-  await submitWithRows("odd.mov", "olga", defaultFixture(), rows);
   const page = await openAppAs("olga");
+  await finishWithRows(page, "odd.mov", "olga", defaultFixture(), rows);
   await page.setViewportSize(PHONE);
   const card = findCard(page, "odd.mov");
   await card.getByRole("button", { name: "Play odd.mov" }).click();
@@ -273,15 +249,14 @@ test("odd and huge fields neither break nor widen the page", async () => {
 
   await findRows(card).last().getByRole("button").click();
   await waitForLabels(card, [markup, '{"toString":1}', "W".repeat(40)]);
-  const overflow = await page.evaluate(() => document.documentElement.scrollWidth - innerWidth);
-  assert.ok(overflow <= 0, `the page is ${overflow} pixels too wide`);
+  assert.equal(await measureOverflow(page), 0);
 });
 
 test("a stream names a recipe, and one that cannot run live is refused", async (t) => {
   const put = (key: string, value: object) =>
     harness.put(buckets.cluster, key, JSON.stringify(value));
   const own = { has_captions: false, version: "1" };
-  const live_refusal = "the recipe stills cannot run live, because a.jpg is of the kind `poster`";
+  const live_refusal = "the recipe stills cannot run live, because a.jpg is of the kind poster";
   const catalog = buildCatalog([
     { ...own, name: "pets", summary: "Find pets" },
     { ...own, name: "stills", summary: "A poster", live_refusal },
@@ -295,6 +270,7 @@ test("a stream names a recipe, and one that cannot run live is refused", async (
 
   const page = await openAppAs("sam");
   const create = async (name: string, recipe: string) => {
+    await page.getByRole("link", { name: "Streams" }).click();
     await page.getByRole("button", { name: "New live stream" }).click();
     await page.getByLabel("Name of the stream").fill(name);
     await page.getByLabel("Recipe of the stream").selectOption({ label: recipe });
@@ -307,10 +283,11 @@ test("a stream names a recipe, and one that cannot run live is refused", async (
   assert.deepEqual(await refused.allTextContents(), ["A poster"]);
   assert.deepEqual(await findAccessibilityViolations(page), []);
 
+  await page.getByRole("button", { name: "Cancel" }).click();
   await create("Door", "Find pets");
-  await findCard(page, "Door with the recipe pets").waitFor();
+  await findCard(page, "Door").getByText("It uses the recipe pets.").waitFor();
   await create("Yard", "Only the video");
-  await findCard(page, "Yard").waitFor();
+  await findCard(page, "Yard").getByText("The key is not shown again").waitFor();
   const { streams } = await (await page.request.get(`${harness.url}/api/streams`)).json();
   assert.deepEqual(
     streams.map(({ recipe }: { recipe?: string }) => recipe),

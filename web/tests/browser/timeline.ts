@@ -1,4 +1,4 @@
-// The timeline on the card of a finished job, and who may see what of it.
+// The timeline on the page of a finished job, and who may see what of it.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -38,8 +38,8 @@ async function finishDisturbedJob(name: string, owner: string): Promise<string> 
 }
 
 test("a timeline draws each attempt on its worker, and lists what went wrong", async () => {
-  await finishDisturbedJob("disturbed.mp4", "anna");
-  const page = await openApp();
+  const id = await finishDisturbedJob("disturbed.mp4", "anna");
+  const page = await openApp(undefined, `/videos/${id}`);
   const card = findCard(page, "disturbed.mp4");
   await card.getByText("Timeline").click();
   await card.getByText("i-dead was terminated").waitFor();

@@ -47,3 +47,8 @@ export function createApiClient(url: string, cookie: string) {
 
   return { request, fetchStatus, sendPart };
 }
+
+/** Returns the path below which a link's viewers get their files. */
+export function getSharedPath(link: { player_url: string }): string {
+  return new URL(link.player_url).pathname.replace("/watch/", "/api/shared/");
+}

@@ -58,13 +58,27 @@ export async function newPage(browser: Browser, options?: BrowserContextOptions)
 
 /** Opens the web app with a session cookie. An uncaught error in the browser fails the test. */
 export async function openSignedIn(page: Page, url: string, cookie: string): Promise<void> {
-  await page.context().addCookies([{ name: "vp", value: cookie.slice("vp=".length), url }]);
+  const value = cookie.slice("vp=".length);
+  await page.context().addCookies([{ name: "vp", value, url: new URL(url).origin }]);
   page.on("pageerror", (error) => assert.fail(`the web app failed: ${error.message}`));
   await page.goto(url);
 }
 
 export const findCard = (page: Page, name: string): Locator =>
   page.locator("article", { has: page.getByRole("heading", { name, exact: true }) });
+
+/** A row of the library. */
+export const findRow = (page: Page, name: string): Locator =>
+  page.locator("tr", { has: page.getByRole("link", { name, exact: true }) });
+
+export const waitForFocus = (element: Locator) =>
+  waitUntil(`${element} has the focus`, () =>
+    element.evaluate((found) => found === document.activeElement),
+  );
+
+/** By how many pixels the page is too wide. */
+export const measureOverflow = (page: Page): Promise<number> =>
+  page.evaluate(() => Math.max(0, document.documentElement.scrollWidth - innerWidth));
 
 export async function signIn(page: Page, user: string, password: string): Promise<void> {
   await page.getByLabel("User name").fill(user);

@@ -32,9 +32,10 @@ export async function submitBroadcast(
   title: string,
   owner: string,
   started_unix_ms = Date.now(),
+  stream = STREAM,
 ) {
   const put = (key: string, content: string | Buffer) => harness.put(buckets.results, key, content);
-  const broadcast = { owner, stream: STREAM, title, started_unix_ms };
+  const broadcast = { owner, stream, title, started_unix_ms };
   const job = computeBroadcastJobId(broadcast);
   const writeRecord = (key: string, value: object) => put(key, JSON.stringify({ job, ...value }));
 

@@ -19,6 +19,8 @@ import {
 } from "@aws-sdk/client-s3";
 import { Accounts } from "../../service/accounts.ts";
 import { JobActions } from "../../service/actions.ts";
+import { Arrivals } from "../../service/arrivals.ts";
+import { Imports } from "../../service/imports.ts";
 import { JobIndex } from "../../service/job-index.ts";
 import { Outbox } from "../../service/outbox.ts";
 import { hashPassword } from "../../service/passwords.ts";
@@ -29,6 +31,7 @@ import { Store } from "../../service/s3.ts";
 import type { Job, JobPage } from "../../service/schema.ts";
 import { SharedSettings } from "../../service/shared-settings.ts";
 import { Signer } from "../../service/signer.ts";
+import { Uploads } from "../../service/uploads.ts";
 import { buildCatalog } from "./catalog.ts";
 import { DEADLINE_MS } from "./deadline.ts";
 
@@ -79,11 +82,19 @@ function createServices(store: Store) {
   const index = new JobIndex(store, buckets, accounts);
   const settings = new SharedSettings(store, buckets.cluster);
   const quota = new Quota({ store, index, accounts, settings, buckets });
-  const actions = new JobActions({ store, index, accounts, quota, buckets });
+  const imports = new Imports({ store, index, accounts, quota, buckets });
+  const actions = new JobActions({ store, index, accounts, quota, imports, buckets });
   return {
     index,
     accounts,
     quota,
+    uploads: new Uploads(
+      store,
+      index,
+      quota,
+      new Arrivals(store, buckets.cluster),
+      buckets.uploads,
+    ),
     outbox: new Outbox({ store, index, buckets }),
     deleteExpired: () => new Retention({ index, accounts, actions }).deleteExpired(),
   };

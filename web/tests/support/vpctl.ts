@@ -6,4 +6,4 @@ import { promisify } from "node:util";
 const { VP_STATE = "", VPCTL = "../bin/vpctl" } = process.env;
 
 export const vpctl = (...args: string[]) =>
-  promisify(execFile)(VPCTL, ["--state", VP_STATE, ...args]);
+  promisify(execFile)(VPCTL, ["--state-dir", VP_STATE, ...args]);

@@ -96,12 +96,13 @@ def intruder(operator):
 
 def test_wiped_accounts_return_without_revoked_or_planted_credentials(operator, intruder):
     operator.run("vpctl user add bob\nvpctl user add carl\nvpctl user token ada")
+    operator.run("vpctl user token carl\nvpctl user password carl --keep-links")
     operator.write("cluster/web/settings.json", {"limits": {"streams": 1}})
     stream = {"name": "talk", "key_sha256": "", "srt_passphrase": "", "created_unix_ms": 1}
     operator.write("cluster/web/streams/shared/1", stream | {"grant": {"epoch": 0}})
     users = {place: operator.read(place) for place in operator.list_etags("cluster/web/users/")}
     operator.note_time()
-    operator.run("vpctl user add bob\nvpctl user remove carl")
+    operator.run("vpctl user password bob\nvpctl user remove carl --yes")
 
     intruder.wipe("cluster/web/")
     # The old record hides that Carl was removed.
@@ -121,7 +122,8 @@ def test_wiped_accounts_return_without_revoked_or_planted_credentials(operator, 
     for place, user in users.items():
         restored = operator.read(place)
         assert restored["epoch"] > user.get("epoch", 0) + 1
-        assert restored == user | {"epoch": restored["epoch"]}
+        revoked = {key: value for key, value in user.items() if not key.startswith("kept_")}
+        assert restored == revoked | {"epoch": restored["epoch"]}
     assert operator.read("cluster/web/users/eve.json").keys() == {"removed", "epoch"}
     assert operator.read("cluster/web/settings.json") == {"limits": {"streams": 1}}
     assert operator.read("cluster/web/streams/shared/1")["grant"]["epoch"] != 0

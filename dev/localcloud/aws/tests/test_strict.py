@@ -170,14 +170,14 @@ def test_batches_read_only_their_sources_and_write_only_their_destinations(clust
                 allowed.append(key)
         return allowed
 
-    for s3, readable, writable in [
-        (cluster.client("workers", "s3"), ["in/a", "out/a"], ["out/a"]),
-        (cluster.lambda_client("ingest", "s3"), ["in/a"], []),
-        (cluster.client("core-1", "s3"), [], []),
+    for s3, readable, writable, listable in [
+        (cluster.client("workers", "s3"), ["in/a", "out/a"], ["out/a"], ["out/a"]),
+        (cluster.lambda_client("ingest", "s3"), ["in/a"], [], []),
+        (cluster.client("core-1", "s3"), [], [], ["in/a"]),
     ]:
         assert find_allowed(s3.head_object) == readable
         assert find_allowed(s3.put_object) == writable
-        assert find_allowed(s3.list_objects_v2, "Prefix") == writable
+        assert find_allowed(s3.list_objects_v2, "Prefix") == listable
         assert find_allowed(s3.delete_object) == []
 
 

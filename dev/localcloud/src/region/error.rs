@@ -14,7 +14,7 @@ pub enum RegionError {
     /// The directory is not empty and not a region's.
     #[error(
         "{} is not a region's directory and not empty: \
-         nothing in it was changed (choose another with --state)",
+         nothing in it was changed (choose another with --state-dir)",
         .0.display()
     )]
     Foreign(PathBuf),

@@ -36,7 +36,7 @@ pub(super) async fn take(
     if state.is_symlink() {
         let to = std::fs::read_link(state).unwrap_or_default();
         return Err(RegionError::Invalid(format!(
-            "{} is a link to {}: name the directory itself with --state",
+            "{} is a link to {}: name the directory itself with --state-dir",
             state.display(),
             to.display()
         )));

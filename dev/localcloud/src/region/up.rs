@@ -202,7 +202,7 @@ fn still_fits(record: &Record, options: &UpOptions) -> Result<(), RegionError> {
         let state = options.state.display();
         Err(RegionError::Invalid(format!(
             "the region in {state} has {what} {is}, not {wanted}: \
-             start another one with --region-name or --state"
+             start another one with --region-name or --state-dir"
         )))
     };
     if record.name != options.name {

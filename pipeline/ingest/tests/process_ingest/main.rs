@@ -487,7 +487,10 @@ async fn check_refusals(uploads: &mut Uploads, clip: &Path) {
         }
 
         assert!(matches!(uploads.attempt(attempt, key).await.unwrap(), Outcome::Refused { .. }));
-        let JobResult { state, reason, .. } = uploads.read(keys::result(&job)).await;
+        uploads.store.head("results", &keys::refused(job.as_str())).await.unwrap();
+        let JobResult { state, reason, reason_code, .. } = uploads.read(keys::result(&job)).await;
+        let expected_code = if attempt == 1 { "bad_input" } else { "unavailable" };
+        assert_eq!(serde_json::json!(reason_code), expected_code);
         assert!(
             state == State::Failed && reason.as_ref().unwrap().contains(sentence),
             "{reason:?}"

@@ -38,8 +38,7 @@ pub fn recipe() -> Recipe {
 /// The recipe cannot run live. The reason begins in lower case, and has no full stop.
 pub fn adapt_recipe(mut own: Recipe) -> Result<Recipe, String> {
     let refuse = |problem: &str| {
-        let allowed =
-            "a stream takes one `hls` output with H.264 and audio, `rows` and `transform`";
+        let allowed = "a stream takes one HLS output with H.264 and audio, rows and a transform";
         Err(format!("the recipe {} cannot run live, because {problem}; {allowed}", own.name))
     };
     if own.edits != Edits::default() {
@@ -47,7 +46,7 @@ pub fn adapt_recipe(mut own: Recipe) -> Result<Recipe, String> {
     }
 
     if own.transform.is_some() && !own.live_video.is_ladder() {
-        return refuse("a transform needs `live_video: ladder`");
+        return refuse("a transform needs live_video to be ladder");
     }
 
     let mut has_ladder = false;
@@ -61,7 +60,7 @@ pub fn adapt_recipe(mut own: Recipe) -> Result<Recipe, String> {
                 return refuse(&format!("{name} has AV1"));
             }
             Kind::Hls { .. } => has_ladder = true,
-            kind => return refuse(&format!("{name} is of the kind `{}`", kind.name())),
+            kind => return refuse(&format!("{name} is of the kind {}", kind.name())),
         }
     }
 
@@ -235,7 +234,7 @@ mod tests {
             (&format!("[{HLS}, {ROWS}], live_video: none"), Ok("r.jsonl")),
             (&format!("[{HLS}], live_video: none"), Err("neither video nor rows")),
             (&format!("[{HLS}], live_video: copy, transform: own"), Err("a transform needs")),
-            ("[{name: a.jpg, kind: poster}]", Err("a.jpg is of the kind `poster`")),
+            ("[{name: a.jpg, kind: poster}]", Err("a.jpg is of the kind poster")),
             (&format!("[{HLS}, {{name: b.m3u8, kind: hls}}]"), Err("b.m3u8 is a second ladder")),
             ("[{name: a.m3u8, kind: hls, mute: true}]", Err("a.m3u8 is muted")),
             ("[{name: a.m3u8, kind: hls, video: {codec: av1}}]", Err("a.m3u8 has AV1")),

@@ -61,7 +61,7 @@ impl Recording {
         };
         Some(format!(
             "Browsers may not play this video, because {reason}. It is recorded as it was sent. \
-             Change the camera's settings, or use `live_video: ladder`."
+             Change the camera's settings, or choose a recipe that encodes the video."
         ))
     }
 }

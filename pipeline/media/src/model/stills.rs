@@ -52,11 +52,10 @@ impl Stills {
         }
     }
 
-    /// Divides the video into one interval for each tile, and takes the middle of each. The grid
-    /// shrinks if there are fewer frames than tiles.
+    /// Divides the video into one interval for each tile, and takes the middle of each. A short
+    /// clip repeats frames, because the plan announces the recipe's grid even before a probe.
     pub(crate) fn plan_contact_sheet(track: &VideoTrack, grid: Grid) -> Self {
-        let count = track.timing.frames.clamp(1, u64::from(grid.columns * grid.rows));
-        let columns = count.min(grid.columns.into());
+        let count = u64::from(grid.columns * grid.rows);
         let step_s = track.timing.duration_s / count as f64;
         Self {
             purpose: Purpose::ContactSheet,
@@ -64,8 +63,8 @@ impl Stills {
             first_ms: to_ms(track.timing.start_s + step_s / 2.0) + DELAY_MS,
             step_ms: to_ms(step_s).max(1),
             size: choose_tile_size(track, grid),
-            columns,
-            rows: count.div_ceil(columns),
+            columns: grid.columns.into(),
+            rows: grid.rows.into(),
         }
     }
 

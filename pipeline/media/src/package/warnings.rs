@@ -42,7 +42,7 @@ pub fn list_warnings(source: &Source, renditions: &Renditions, reports: &[Report
     let (rows_reports, video_reports): (Vec<_>, Vec<_>) =
         reports.iter().partition(|report| report.encoded.is_empty());
     warnings.extend(sum_up_function_failures(&video_reports, "Frames are black"));
-    warnings.extend(sum_up_function_failures(&rows_reports, "The rows have a `vp_gap`"));
+    warnings.extend(sum_up_function_failures(&rows_reports, "The rows have a vp_gap"));
 
     for message in check_loudness(renditions, reports) {
         warnings.push(Warning::new(WarningCode::LoudnessMissed, message));

@@ -251,7 +251,7 @@ fn functions() {
     };
     let mut function =
         Function { code_sha256: String::new(), packages_sha256: String::new(), interface };
-    assert!(recipe.bind("own", function.clone()).unwrap_err().contains("def transform"));
+    assert!(recipe.bind("own", function.clone()).unwrap_err().contains("transform(frame)"));
     function.interface.has_transform = true;
     recipe.bind("own", function).unwrap();
 

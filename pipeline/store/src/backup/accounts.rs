@@ -15,7 +15,7 @@ use vp_jobs::keys::SHARED;
 use super::change::{Action, CONCURRENT_REQUESTS, Change, Request, already_damaged, format_time};
 use crate::store::ClusterStore;
 use crate::web::keys::{
-    IDENTITIES, LIVE_INGEST, PREFIX, SETTINGS, STREAMS, is_credential, parse_user,
+    IDENTITIES, LIVE_INGEST, PREFIX, SETTINGS, STREAMS, is_discarded_by_restore, parse_user,
 };
 use crate::web::users::{Identity, User};
 use crate::web::{settings::WebSettings, streams::Stream, tokens::Grant};
@@ -64,7 +64,7 @@ fn choose_action(history: &History, to_unix_s: u64) -> Option<Action> {
     }
 
     let exists = history.current().is_some();
-    if is_credential(key) {
+    if is_discarded_by_restore(key) {
         return exists.then_some(Action::Revoke);
     }
 
@@ -99,7 +99,7 @@ impl Planner<'_> {
         let bucket = &self.web.bucket;
         let mut change =
             Change::new(bucket, history, self.to_unix_s, action, Some(Request::Delete));
-        if action == Action::Delete || is_credential(key) {
+        if action == Action::Delete || is_discarded_by_restore(key) {
             return Ok((change, None));
         }
 
@@ -143,7 +143,7 @@ impl Planner<'_> {
         if parse_user(key).is_some() {
             let mut user: User = serde_json::from_slice(json).map_err(malformed)?;
             change.undoes = self.find_undone_fields(history, &user).await?;
-            user.epoch = self.epoch;
+            user.begin_epoch(self.epoch);
             return self.web.encode(key, &user);
         }
         if key.starts_with(STREAMS) {

@@ -103,7 +103,8 @@ fn find_final_time(key: &str, closing_times: &ClosingTimes, to_unix_s: u64) -> O
         ("submitted.json" | "closed.json", _) => Some(to_unix_s),
         // The claim of an earlier cluster's driver would keep the present one from the job.
         ("result.json", None) => None,
-        ("webhook.json" | "webhook-stalled.json", _) | (_, None) => Some(u64::MAX),
+        (_, None) => Some(u64::MAX),
+        _ if name.starts_with("webhook") => Some(u64::MAX),
         (_, Some(closed_unix_s)) => Some(to_unix_s.max(closed_unix_s + 1)),
     }
 }

@@ -3,7 +3,7 @@
 use uuid::Uuid;
 use vp_aws::s3::{ObjectStore, StoreError};
 use vp_common::clock::unix_ms;
-use vp_jobs::input::{Broadcast, Upload};
+use vp_jobs::input::{Broadcast, Import, JobInput, Upload};
 use vp_jobs::records::{CancelRequest, ReasonCode, Submitted};
 use vp_jobs::{JobId, keys};
 
@@ -19,8 +19,8 @@ pub async fn cancel(objects: &ObjectStore, results: &str, id: &JobId) -> Result<
     Ok(())
 }
 
-/// Submits a copy of a finished job's upload, repeats an export, or resumes a broadcast that is
-/// held. Returns the id of the job that then runs, and the key of any copy.
+/// Submits a copy of a finished job's upload, repeats an export or an import, or resumes a
+/// broadcast that is held. Returns the id of the job that then runs, and the key of any copy.
 pub async fn retry(store: &Store, job: &Job) -> Result<(JobId, Option<String>), Error> {
     let id = &job.job;
     if let Some(broadcast) = job.submitted.as_ref().and_then(|record| record.input.broadcast()) {
@@ -31,6 +31,9 @@ pub async fn retry(store: &Store, job: &Job) -> Result<(JobId, Option<String>), 
         return Err(Error::refused(format!("job {id} belongs to batch {batch}"), advice));
     }
     require_finished(job)?;
+    if let Some(submitted @ Submitted { input: JobInput::Import(import), .. }) = &job.submitted {
+        return Ok((retry_import(store, submitted, import).await?, None));
+    }
     let Some(Upload { key, .. }) = find_original(store, job).await? else {
         let problem = format!("the video of job {id} was deleted or replaced");
         return Err(Error::refused(problem, "upload it again: `vpctl submit FILE`"));
@@ -42,6 +45,22 @@ pub async fn retry(store: &Store, job: &Job) -> Result<(JobId, Option<String>), 
     let head = store.objects.head(&store.uploads, &new_key).await?;
     let new_id = register(store, describe_upload(&store.uploads, &new_key, head)).await;
     Ok((new_id, Some(new_key)))
+}
+
+async fn retry_import(store: &Store, old: &Submitted, import: &Import) -> Result<JobId, Error> {
+    // The operator may have replaced a source that was damaged.
+    let head = store.objects.head(&import.source.bucket, &import.source.key).await?;
+    let source = Upload { etag: head.etag, size: head.size, ..import.source.clone() };
+
+    let request = Uuid::new_v4().to_string();
+    let input = JobInput::Import(Import { request, source, ..import.clone() });
+    let submitted = Submitted {
+        recipe_version: old.recipe_version.clone(),
+        metadata: old.metadata.clone(),
+        ..Submitted::new(input, &old.recipe, old.edits.clone())
+    };
+    store.objects.write_once(&store.results, &keys::reference(&submitted.job), &submitted).await?;
+    Ok(register(store, submitted).await)
 }
 
 async fn retry_broadcast(store: &Store, job: &Job, broadcast: &Broadcast) -> Result<JobId, Error> {
@@ -88,6 +107,10 @@ pub async fn delete(store: &Store, job: &Job) -> Result<(), Error> {
             objects.put(results, &marker, Vec::new().into(), "text/plain").await?;
         }
         objects.delete(uploads, key).await?;
+    }
+
+    if job.batch.is_none() {
+        objects.delete(results, &keys::reference(id)).await?;
     }
 
     // These two go last, so that the job stays listed and closed and an interrupted deletion can be

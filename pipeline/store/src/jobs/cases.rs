@@ -4,11 +4,11 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, from_value, json};
 use vp_aws::s3::ObjectHead;
 use vp_jobs::JobId;
-use vp_jobs::records::Submitted;
+use vp_jobs::records::{Metadata, Submitted};
 
 use super::actions::is_retry;
 use super::job::{Job, Records};
-use super::submission::{describe_upload, to_key_name};
+use super::submission::{describe_upload, encode_metadata, to_key_name};
 
 fn load<T: DeserializeOwned>(name: &str) -> T {
     let text = include_str!("../../../../tests/cases/jobs.json");
@@ -61,11 +61,24 @@ fn a_key_has_no_characters_that_need_encoding() {
 }
 
 #[test]
-fn broadcasts_and_the_items_of_batches_have_derived_ids() {
+fn broadcasts_imports_and_the_items_of_batches_have_derived_ids() {
     for (owner, stream, unix_ms, id) in load::<Vec<(String, String, u64, JobId)>>("broadcast_ids") {
         assert_eq!(JobId::from_broadcast(&owner, &stream, unix_ms), id);
     }
+    for (owner, request, id) in load::<Vec<(String, String, JobId)>>("import_ids") {
+        assert_eq!(JobId::from_import(&owner, &request), id);
+    }
     for (batch, number, id) in load::<Vec<(String, u64, JobId)>>("batch_ids") {
         assert_eq!(JobId::from_batch(&batch, number), id);
+    }
+}
+
+#[test]
+fn metadata_passes_through_a_header_unchanged() {
+    for (metadata, header) in load::<Vec<(Metadata, String)>>("metadata") {
+        assert_eq!(encode_metadata(&metadata), header);
+        let entries = [(vp_jobs::keys::CALLER_METADATA.to_owned(), header)].into();
+        let head = ObjectHead { etag: "a".into(), size: 1, metadata: entries, content_type: None };
+        assert_eq!(describe_upload("up", "a.mp4", head).metadata, metadata);
     }
 }

@@ -5,7 +5,10 @@ use std::fmt;
 use serde::Serialize;
 use vp_jobs::JobId;
 use vp_jobs::input::{Broadcast, JobInput};
-use vp_jobs::records::{Closed, FailedAttempt, JobResult, Output, ReasonCode, State, Submitted};
+use vp_jobs::records::{
+    Closed, FailedAttempt, JobResult, Metadata, Output, RETRYABLE_CODES, ReasonCode, State,
+    Submitted,
+};
 use vp_media::model::tracks::SourceTrack;
 use vp_media::model::warning::Warning;
 
@@ -74,10 +77,11 @@ pub struct Job {
     pub is_broadcast: bool,
     /// The id of the batch to which the job belongs.
     pub batch: Option<String>,
-    /// The URL of the directory to which a batch's job delivers its outputs.
+    /// The URL of the directory to which a batch's job or an import delivers its outputs.
     pub destination: Option<String>,
     /// The job's own edits as the uploader wrote them, even if they are invalid.
     pub edits: Option<serde_json::Value>,
+    pub metadata: Metadata,
     pub submitted_unix_ms: Option<u64>,
     pub chunks_done: u64,
     /// The number of chunks, which is known only while a chunked job is processing.
@@ -89,6 +93,8 @@ pub struct Job {
     pub cancel_requested: bool,
     pub reason: Option<String>,
     pub reason_code: Option<ReasonCode>,
+    /// Whether a retry can help. Only a job that has failed has this.
+    pub is_retryable: Option<bool>,
     pub warnings: Vec<Warning>,
     pub tracks: Vec<SourceTrack>,
     pub failed_attempts: Vec<FailedAttempt>,
@@ -148,6 +154,8 @@ impl Job {
     fn add_result(&mut self, result: JobResult) {
         self.reason = result.reason;
         self.reason_code = result.reason_code;
+        let is_retryable = result.reason_code.is_none_or(|code| RETRYABLE_CODES.contains(&code));
+        self.is_retryable = (result.state == State::Failed).then_some(is_retryable);
         self.warnings = result.warnings;
         self.tracks = result.tracks;
         self.failed_attempts = result.failed_attempts;
@@ -163,6 +171,9 @@ impl Job {
     fn add_submission(&mut self, submitted: Submitted) {
         self.submitted = Some(submitted.clone());
         self.owner = Some(submitted.input.owner().to_owned());
+        self.file = Some(submitted.name().to_owned());
+        self.destination = submitted.input.destination().map(|directory| directory.to_string());
+        self.metadata = submitted.metadata;
         self.recipe = Some(submitted.recipe);
         self.recipe_version = submitted.recipe_version;
         self.edits = submitted.edits.and_then(|json| serde_json::from_str(&json).ok());
@@ -174,18 +185,13 @@ impl Job {
         }
 
         match submitted.input {
-            JobInput::Upload(upload) => {
-                let key_name = upload.key.rsplit('/').find(|part| !part.is_empty());
-                self.file = submitted.file_name.or(key_name.map(str::to_owned));
-            }
+            JobInput::Upload(_) | JobInput::Import(_) => {}
             JobInput::BatchItem(item) => {
-                self.destination = (!item.is_sample).then(|| item.directory().to_string());
+                self.destination.take_if(|_| item.is_sample);
                 self.batch = Some(item.batch);
-                self.file = Some(item.name);
             }
             JobInput::Broadcast(Broadcast { owner, stream, title, export, .. }) => {
                 self.key = Some(format!("{owner}/{stream}/{title}"));
-                self.file = Some(title);
                 self.is_broadcast = export.is_none();
             }
         }

@@ -7,7 +7,7 @@ mod actions;
 mod cases;
 mod closing;
 mod job;
-mod reading;
+pub(crate) mod reading;
 pub mod restart;
 mod rows;
 mod submission;
@@ -18,4 +18,6 @@ pub use self::closing::{close_if_final, delete_work, refuse};
 pub use self::job::{Job, JobState};
 pub use self::reading::{find_by_prefix, list, list_open, read};
 pub use self::rows::{RowsPage, RowsReader};
-pub use self::submission::{NewUpload, create_key, identify, identify_event, submit};
+pub use self::submission::{
+    NewUpload, create_key, encode_metadata, identify, identify_event, submit,
+};

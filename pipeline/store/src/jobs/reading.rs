@@ -4,14 +4,14 @@ use futures::{StreamExt, TryStreamExt, stream};
 use serde::de::DeserializeOwned;
 use vp_aws::s3::{Listed, ObjectStore, StoreError};
 use vp_jobs::input::Upload;
-use vp_jobs::records::{Closed, JobResult, State, Submitted};
+use vp_jobs::records::{Closed, JobResult, ReasonCode, Submitted};
 use vp_jobs::{JobId, Plan, keys};
 
 use super::job::{Job, JobState, Records};
 use super::submission::identify;
 use crate::{Damaged, Error, Listing, Store, status};
 
-pub(super) const CONCURRENT_REQUESTS: usize = 16;
+pub(crate) const CONCURRENT_REQUESTS: usize = 16;
 
 /// Reads all records of a job.
 pub async fn read(store: &Store, id: &JobId) -> Result<Job, StoreError> {
@@ -20,7 +20,7 @@ pub async fn read(store: &Store, id: &JobId) -> Result<Job, StoreError> {
     Ok(job)
 }
 
-async fn read_without_status(store: &Store, id: &JobId) -> Result<Job, StoreError> {
+pub(crate) async fn read_without_status(store: &Store, id: &JobId) -> Result<Job, StoreError> {
     let mut job = Job::from_records(id, Box::pin(read_records(store, id)).await?);
 
     if job.is_finished() && !job.outputs.is_empty() {
@@ -35,7 +35,7 @@ async fn read_without_status(store: &Store, id: &JobId) -> Result<Job, StoreErro
 }
 
 /// Tells the jobs that wait for the driver if the cluster cannot run any.
-async fn explain_waiting(store: &Store, jobs: &mut [Job]) {
+pub(crate) async fn explain_waiting(store: &Store, jobs: &mut [Job]) {
     let is_waiting = |job: &Job| {
         matches!(job.state, JobState::Queued | JobState::Processing) && !job.lacks_only_captions()
     };
@@ -66,7 +66,7 @@ async fn read_records(store: &Store, id: &JobId) -> Result<Records, StoreError> 
         && let Some(object) = find(keys::closed(id))
     {
         let reason = format!("The record {} is damaged.", object.key);
-        let result = JobResult::before_plan(id.clone(), State::Failed, reason);
+        let result = JobResult::from_refusal(id.clone(), ReasonCode::Bug, reason);
         closed.record = Some(Closed { result, closed_unix_ms: object.modified_unix_ms });
     }
 

@@ -1,14 +1,16 @@
 //! Turns uploads into jobs. An upload's key and metadata say everything about its job.
 
 use std::collections::BTreeMap;
+use std::fmt::Write;
 use std::path::Path;
 
 use percent_encoding::percent_decode_str;
+use serde::Deserialize;
 use uuid::Uuid;
 use vp_aws::s3::{ObjectHead, ObjectStore, StoreError, percent_encoded};
 use vp_common::clock::unix_ms;
-use vp_jobs::input::Upload;
-use vp_jobs::records::{DEFAULT_RECIPE, Submitted};
+use vp_jobs::input::{Reference, Upload};
+use vp_jobs::records::{DEFAULT_RECIPE, MAX_METADATA_BYTES, Metadata, Submitted};
 use vp_jobs::{JobId, keys};
 
 use crate::Store;
@@ -25,6 +27,8 @@ pub struct NewUpload<'a> {
     pub recipe_version: Option<&'a str>,
     /// The edits as JSON.
     pub edits: Option<&'a str>,
+    /// As [`encode_metadata`] writes it, it must have at most `MAX_METADATA_BYTES`.
+    pub metadata: &'a Metadata,
 }
 
 pub fn create_key(owner: &str, file_name: &str) -> String {
@@ -38,13 +42,16 @@ pub async fn submit(
     progress: &mut (dyn FnMut(u64) + Send),
 ) -> Result<JobId, StoreError> {
     let Store { objects, uploads, .. } = store;
-    let NewUpload { path, bytes, name, key, recipe, recipe_version, edits } = upload;
+    let NewUpload { path, bytes, name, key, recipe, recipe_version, edits, metadata: own } = upload;
     let mut metadata = BTreeMap::from([
         (keys::RECIPE_METADATA.to_owned(), recipe.to_owned()),
         (keys::NAME_METADATA.to_owned(), percent_encoded(name)),
     ]);
     metadata.extend(recipe_version.map(|hash| (keys::RECIPE_VERSION_METADATA.into(), hash.into())));
     metadata.extend(edits.map(|json| (keys::EDITS_METADATA.into(), json.into())));
+    if !own.is_empty() {
+        metadata.insert(keys::CALLER_METADATA.into(), encode_metadata(own));
+    }
 
     let started_unix_ms = unix_ms();
     let content_type = guess_content_type(name);
@@ -56,6 +63,23 @@ pub async fn submit(
     Ok(register(store, Submitted { upload_ms, ..submitted }).await)
 }
 
+/// Writes JSON that an HTTP header leaves as it is, as `encodeMetadata` in the web app does.
+pub fn encode_metadata(metadata: &Metadata) -> String {
+    let mut text = String::new();
+    for unit in serde_json::json!(metadata).to_string().encode_utf16() {
+        let character = char::from_u32(unit.into()).unwrap_or_default();
+        // Signatures collapse spaces, and S3 decodes what begins with `=?`.
+        let is_ambiguous =
+            matches!((text.chars().last(), character), (Some(' '), ' ') | (Some('='), '?'));
+        if matches!(character, ' '..='~') && !is_ambiguous {
+            text.push(character);
+        } else {
+            let _ = write!(text, "\\u{unit:04x}");
+        }
+    }
+    text
+}
+
 /// Registers a job, so that it is listed at once. Errors are ignored, because the Lambda `register`
 /// does the same when the upload's event arrives.
 pub(super) async fn register(store: &Store, submitted: Submitted) -> JobId {
@@ -65,7 +89,15 @@ pub(super) async fn register(store: &Store, submitted: Submitted) -> JobId {
     job
 }
 
-/// Builds the job record for an upload or for a batch's reference. Returns `None` if it is gone,
+/// What a key in `references/` holds.
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum AnyReference {
+    BatchItem(Reference),
+    Import(Submitted),
+}
+
+/// Builds the job record for an upload or for a reference. Returns `None` if it is gone,
 /// and also for a damaged reference, because the driver writes that again.
 ///
 /// Only the bucket tells the two apart, so an uploader cannot make vp read a batch's sources.
@@ -78,7 +110,10 @@ pub async fn identify_event(
     if bucket != results_bucket {
         return identify(objects, bucket, key).await;
     }
-    Ok(objects.read_intact(bucket, key).await?.map(Submitted::from_reference))
+    Ok(objects.read_intact(bucket, key).await?.map(|reference| match reference {
+        AnyReference::BatchItem(reference) => Submitted::from_reference(reference),
+        AnyReference::Import(submitted) => submitted,
+    }))
 }
 
 /// Builds the job record of an uploaded object. Returns `None` if it is gone.
@@ -103,6 +138,11 @@ pub(super) fn describe_upload(bucket: &str, key: &str, head: ObjectHead) -> Subm
         file_name: entry(keys::NAME_METADATA)
             .map(|name| percent_decode_str(name).decode_utf8_lossy().into_owned()),
         recipe_version: entry(keys::RECIPE_VERSION_METADATA).cloned(),
+        // Any S3 client can have written it, and a label is no reason to refuse a video.
+        metadata: entry(keys::CALLER_METADATA)
+            .filter(|json| json.len() <= MAX_METADATA_BYTES)
+            .and_then(|json| serde_json::from_str(json).ok())
+            .unwrap_or_default(),
         ..Submitted::from_upload(upload, recipe, entry(keys::EDITS_METADATA).cloned())
     }
 }

@@ -11,8 +11,14 @@ vp_jobs::define_keys! {
     invitation(sha256: &str) = "web/tokens/{sha256}.json";
     /// Exists if that invitation has been used.
     used_invitation(sha256: &str) = "web/tokens/{sha256}.used";
-    /// Holds a job's `Share`.
-    share(job: &vp_jobs::JobId) = "web/shares/{job}.json";
+    /// Holds the `Share` of the job or the stream with this id.
+    share(id: &str) = "web/shares/{id}.json";
+    /// An empty marker by which an owner's links are listed.
+    share_marker(owner: &str, id: &str) = "web/share-markers/{owner}/{id}";
+    /// Holds an owner's `SearchIndex`.
+    search_index(owner: &str) = "web/search/{owner}.json";
+    /// An empty marker that exists while the web app waits for the one PUT of an upload.
+    awaited_upload(owner: &str, id: &str) = "web/awaited/{owner}/{id}";
     /// Holds a `Stream`.
     stream(owner: &str, stream: &str) = "web/streams/{owner}/{stream}";
     /// Holds a stream's latest `Notice`.
@@ -30,6 +36,7 @@ pub const USERS: &str = "web/users/";
 pub const IDENTITIES: &str = "web/identities/";
 pub const STREAMS: &str = "web/streams/";
 pub const ARCHIVE_USAGE: &str = "web/usage/archives/";
+pub const AWAITED_UPLOADS: &str = "web/awaited/";
 pub const SETTINGS: &str = "web/settings.json";
 pub const LIVE_INGEST: &str = "web/live-ingest.json";
 pub const OUTBOX: &str = "web/outbox.json";
@@ -41,8 +48,9 @@ pub fn parse_user(key: &str) -> Option<&str> {
     key.strip_prefix(USERS)?.strip_suffix(".json").filter(|name| vp_jobs::keys::is_owner(name))
 }
 
-/// Whether the record exists only to give access.
-pub fn is_credential(key: &str) -> bool {
-    let prefixes = ["web/api-tokens/", "web/tokens/", "web/shares/", SESSION_KEY];
-    prefixes.iter().any(|prefix| key.starts_with(prefix))
+/// Whether a restore of the accounts deletes the record, because it gives access or is an index.
+pub fn is_discarded_by_restore(key: &str) -> bool {
+    let credentials = ["web/api-tokens/", "web/tokens/", "web/shares/", SESSION_KEY];
+    let indexes = ["web/share-markers/", "web/search/", AWAITED_UPLOADS];
+    credentials.iter().chain(&indexes).any(|prefix| key.starts_with(prefix))
 }

@@ -7,7 +7,7 @@ pub struct OutboxCheckpoint {
     pub jobs: Vec<String>,
 }
 
-/// A job's record `webhook.json` or `webhook-stalled.json`.
+/// A job's record `webhook.json`. Each earlier message has one too, such as `webhook-stalled.json`.
 #[derive(Debug, schemars::JsonSchema)]
 pub struct WebhookDelivery {
     pub attempts: u64,

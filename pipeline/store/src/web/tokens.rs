@@ -37,12 +37,19 @@ pub struct Invitation {
 /// A share link. It is kept in the cluster's bucket, because workers can write to the results.
 #[derive(Debug, JsonSchema)]
 pub struct Share {
+    pub owner: String,
     /// Anybody who has this part of the link can watch the video.
     pub secret: String,
-    pub expires_unix_ms: u64,
-    /// Ties the link to one submission, because a video that is uploaded again can get the same id.
-    pub submitted_unix_ms: u64,
-    pub grant: Grant,
+    /// Without this, the link does not expire.
+    pub expires_unix_ms: Option<u64>,
+    /// Ties a job's link to one submission, because a video that is uploaded again can get the same
+    /// id. The link of a stream has none.
+    pub submitted_unix_ms: Option<u64>,
+    /// Whether the link of a stream also plays its archive.
+    #[serde(default)]
+    pub includes_archive: bool,
+    /// The link ends with any of these: the one that has made it, and those that have widened it.
+    pub grants: Vec<Grant>,
 }
 
 /// The credentials with which a stream key or a share link was created. Revoking them also revokes
@@ -51,7 +58,7 @@ pub struct Share {
 pub struct Grant {
     /// The user's epoch at that time. It rises with a new password, and when the user is removed.
     pub epoch: u64,
-    /// The id of the token, if a script made the call. Its record must still exist.
+    /// The id of the token, if a script made the call. It must still exist, or be kept.
     pub token: Option<String>,
 }
 
@@ -107,10 +114,13 @@ impl ClusterStore {
         user: &User,
         grant: &Grant,
     ) -> Result<bool, StoreError> {
-        if user.removed.is_some() || grant.epoch != user.epoch {
+        if !user.honours_epoch(grant.epoch) {
             return Ok(true);
         }
         let Some(token) = &grant.token else { return Ok(false) };
+        if user.kept_tokens.contains(token) {
+            return Ok(false);
+        }
         Ok(self.objects.find(&self.bucket, &keys::api_token(name, token)).await?.is_none())
     }
 }

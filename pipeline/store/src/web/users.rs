@@ -41,8 +41,16 @@ pub struct User {
     /// Sessions end when this number changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sign_outs: Option<u64>,
-    /// Sessions, tokens, stream keys and share links end when this number changes.
+    /// Sessions and tokens end when this number changes, as do stream keys and share links that are
+    /// not kept.
     pub epoch: u64,
+    /// Share links and stream keys that were granted since this epoch stay valid. If it is missing,
+    /// only those of the current epoch are.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kept_epoch: Option<u64>,
+    /// The ids of deleted tokens whose share links and stream keys stay valid.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub kept_tokens: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub removed: Option<Removal>,
     /// An update keeps the fields that a newer release has written.
@@ -93,7 +101,31 @@ impl User {
 
     /// Ends all sessions, tokens, stream keys and share links, also those that are being made now.
     fn revoke_credentials(&mut self) {
+        self.begin_epoch(self.epoch + 1);
+    }
+
+    /// Leaves nothing valid that was granted in another epoch.
+    pub(crate) fn begin_epoch(&mut self, epoch: u64) {
+        self.epoch = epoch;
+        self.kept_epoch = None;
+        self.kept_tokens.clear();
+    }
+
+    /// Ends all sessions and tokens, but keeps the stream keys and share links, including those
+    /// that were made with these tokens.
+    fn revoke_except_links(&mut self, token_ids: &[String]) {
+        self.kept_epoch.get_or_insert(self.epoch);
         self.epoch += 1;
+
+        self.kept_tokens.extend_from_slice(token_ids);
+        self.kept_tokens.sort();
+        self.kept_tokens.dedup();
+    }
+
+    /// Whether the share links and stream keys that were granted in this epoch can be valid.
+    pub(super) fn honours_epoch(&self, epoch: u64) -> bool {
+        let first_epoch = self.kept_epoch.unwrap_or(self.epoch);
+        self.removed.is_none() && (first_epoch..=self.epoch).contains(&epoch)
     }
 }
 
@@ -152,26 +184,58 @@ impl ClusterStore {
         Ok(())
     }
 
-    /// Creates a user, or gives an existing one a new password and revokes all credentials.
+    /// Creates a user, and refuses a name that is taken.
     pub async fn add_user(
         &self,
         name: &str,
         password: &str,
         changes: &UserChanges,
     ) -> Result<(), Error> {
-        if password.chars().count() < MIN_PASSWORD_CHARACTERS {
-            let rule = format!("a password has at least {MIN_PASSWORD_CHARACTERS} characters");
-            return Err(Error::Invalid(rule));
-        }
-
-        let hash = hash_password(password)?;
+        let hash = hash_new_password(password)?;
         self.update_user(name, |stored| {
-            let mut user = stored?.unwrap_or_default().require_not_removed(name)?;
-            if user.password.is_some() || user.oidc.is_some() {
+            if let Some(user) = stored? {
+                // A repeated write finds its own record, which the hash's random salt identifies.
+                if user.password.as_ref() == Some(&hash) {
+                    return Ok(user);
+                }
+                user.require_not_removed(name)?;
+                let advice = format!(
+                    "`vpctl user set {name}` changes the limits, \
+                     and `vpctl user password {name}` the password"
+                );
+                return Err(Error::refused(format!("user {name} exists already"), advice));
+            }
+
+            let mut user = User { password: Some(hash.clone()), ..User::default() };
+            changes.apply(&mut user);
+            Ok(user)
+        })
+        .await?;
+        self.delete_tokens(name).await
+    }
+
+    /// Gives a user a new password, and revokes the sessions and tokens. Without `keeps_links`, it
+    /// also revokes the share links and stream keys.
+    pub async fn set_password(
+        &self,
+        name: &str,
+        password: &str,
+        keeps_links: bool,
+    ) -> Result<(), Error> {
+        check_name(name)?;
+        let hash = hash_new_password(password)?;
+        let prefix = keys::api_token(name, "");
+        let tokens = self.objects.list(&self.bucket, &prefix).await?;
+        let token_ids = Vec::from_iter(tokens.iter().map(|token| token.key[prefix.len()..].into()));
+
+        self.update_user(name, |stored| {
+            let mut user = require_user(name, stored?)?.require_not_removed(name)?;
+            user.password = Some(hash.clone());
+            if keeps_links {
+                user.revoke_except_links(&token_ids);
+            } else {
                 user.revoke_credentials();
             }
-            user.password = Some(hash.clone());
-            changes.apply(&mut user);
             Ok(user)
         })
         .await?;
@@ -262,6 +326,14 @@ pub(super) fn require_user(name: &str, stored: Option<User>) -> Result<User, Err
     stored.ok_or_else(|| Error::missing("user", name, "vpctl user list"))
 }
 
+fn hash_new_password(password: &str) -> Result<String, Error> {
+    if password.chars().count() < MIN_PASSWORD_CHARACTERS {
+        let rule = format!("a password has at least {MIN_PASSWORD_CHARACTERS} characters");
+        return Err(Error::Invalid(rule));
+    }
+    hash_password(password)
+}
+
 /// Normalises the password as the web app does (web/service/passwords.ts).
 fn hash_password(password: &str) -> Result<String, Error> {
     let password = ComposingNormalizerBorrowed::new_nfkc().normalize(password);
@@ -299,6 +371,22 @@ mod tests {
         assert!(user.has_password("from the old key"));
         assert!(!user.has_password("from the new key"));
         assert!(!User::tombstone().has_password(""));
+    }
+
+    #[test]
+    fn links_outlast_new_passwords_only_until_the_next_revocation() {
+        let list_honoured =
+            |user: &User| Vec::from_iter((0..9).filter(|&epoch| user.honours_epoch(epoch)));
+        let mut user = User { epoch: 2, ..User::default() };
+        assert_eq!(list_honoured(&user), [2]);
+
+        user.revoke_except_links(&["a".to_owned()]);
+        user.revoke_except_links(&["a".to_owned(), "b".to_owned()]);
+        assert_eq!(list_honoured(&user), [2, 3, 4]);
+        assert_eq!(user.kept_tokens, ["a", "b"]);
+
+        user.revoke_credentials();
+        assert_eq!(json!(user), json!({"epoch": 5}));
     }
 
     #[test]

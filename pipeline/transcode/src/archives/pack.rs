@@ -22,8 +22,9 @@ use crate::tools::PYTHON;
 pub const DEFAULT_SPEECH_MODEL: &str = "openai/whisper-small";
 
 const SCRIPT: &str = "archives/pack.py";
-const SCRIPT_FILES: [(&str, &str); 3] = [
+const SCRIPT_FILES: [(&str, &str); 4] = [
     (SCRIPT, include_str!("../../../python/archives/pack.py")),
+    ("archives/imports.py", include_str!("../../../python/archives/imports.py")),
     ("captions/convert_model.py", include_str!("../../../python/captions/convert_model.py")),
     ("captions/requirements.txt", include_str!("../../../python/captions/requirements.txt")),
 ];
@@ -82,7 +83,8 @@ pub async fn pack_speech(
 /// Checks and packs a function, without running any of its code.
 ///
 /// # Errors
-/// Python is missing, the function is invalid, or a package is unpinned or cannot be downloaded.
+/// Python is missing, the function is invalid, or a package is missing, unpinned or cannot be
+/// downloaded.
 pub async fn pack_function(
     directory: &Path,
     python_version: Option<&str>,

@@ -50,8 +50,8 @@ impl Transcoder {
         let Function { packages_sha256, code_sha256, .. } = function;
         let environment = self.unpack(keys::function_archive, packages_sha256, code_sha256).await?;
         environment.ok_or_else(|| {
-            let reason = "The files of the function were deleted. An operator stores them again \
-                          with `vpctl functions add`.";
+            let reason =
+                "The files of the function were deleted. Ask the operator to add it again.";
             Failure::Function { reason: reason.to_owned(), traceback: None }
         })
     }

@@ -61,9 +61,7 @@ pub async fn run_step(attempt: &Attempt<'_>, step: CaptionStep) -> Result<Outcom
 /// Stores the audio as chunks of PCM, and detects its language unless the recipe names one.
 async fn split_audio(attempt: &Attempt<'_>) -> Result<SplitReport, Failure> {
     let Some(settings) = attempt.store.read_json::<Captions>(keys::CAPTIONS).await? else {
-        return Err(Failure::bad_video(
-            "Captions are off. An operator turns them on with `vpctl captions on`.",
-        ));
+        return Err(Failure::bad_video("Captions are off. Ask the operator to turn them on."));
     };
     let report: AssembleReport = attempt.read_report(ASSEMBLE_TASK).await?;
     let speech = report.speech.ok_or_else(|| Failure::missing("the audio for captions"))?;

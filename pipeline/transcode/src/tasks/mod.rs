@@ -34,9 +34,9 @@ impl Transcoder {
     /// Runs a task. If the future is dropped, ffmpeg is killed and the temporary files are deleted.
     pub async fn run(&self, request: &Request) -> Outcome {
         let started_at = Instant::now();
-        let is_batch = request.plan.batch.is_some();
+        let is_foreign = request.plan.destination.is_some();
         let result =
-            self.try_run(request).await.map_err(|failure| failure.resolve_refusal(is_batch));
+            self.try_run(request).await.map_err(|failure| failure.resolve_refusal(is_foreign));
 
         let outcome = result.unwrap_or_else(Failure::into_outcome);
         Outcome { spent_s: started_at.elapsed().as_secs_f64(), ..outcome }

@@ -58,9 +58,8 @@ pub async fn lay_out_recording(attempt: &Attempt<'_>) -> Result<Layout, Failure>
     {
         let message = format!(
             "It has lasted longer than {}, so it is no single recording. It stays in the stream's \
-             archive, from which `vpctl streams export {}` makes videos.",
-            format_duration(max_s),
-            planned.stream
+             archive, from which you can export videos.",
+            format_duration(max_s)
         );
         layout.assembly.warnings.push(Warning::new(WarningCode::NotRecorded, message));
         return Ok(layout);

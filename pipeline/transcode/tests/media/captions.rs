@@ -96,7 +96,7 @@ async fn slow_speech_becomes_captions_after_the_video_but_silence_and_music_do_n
     let silence = fixture.make("silence.mp4", "SHORT_VIDEO TONE -af volume=0 X264");
     let (result, _) = transcribe(&fixture, &silence, CAPTIONS).await;
     let reason = result.finished.reason().unwrap();
-    assert!(reason.contains("`vpctl captions on`"), "{reason}");
+    assert!(reason.contains("Captions are off"), "{reason}");
 
     let mute = fixture.make("mute.mp4", "SHORT_VIDEO X264");
     let result = fixture.transcode_unchunked(&mute, &format!("{VIDEO}, {CAPTIONS}")).await;

@@ -214,6 +214,8 @@ fn slow_a_function_needs_no_recipe_and_its_author_sees_prints_and_the_traceback(
 
     fs::write(fixture.path("own/model.py"), "import cv2").unwrap();
     write_function(&fixture, "import model\ndef rows(frame): pass");
+    assert_exit(&run(&fixture, &arguments), 1, "model.py:1: the workers would not find cv2");
+    fs::write(fixture.path("own/model.py"), "__import__('cv2')").unwrap();
     let cause = "while it was loaded: ModuleNotFoundError: No module named 'cv2'; pin";
     assert_exit(&run(&fixture, &arguments), 1, cause);
 

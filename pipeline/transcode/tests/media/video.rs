@@ -177,6 +177,21 @@ async fn slow_a_video_that_changes_its_resolution_is_neither_stretched_nor_kept_
 }
 
 #[tokio::test]
+#[ignore = "needs ffmpeg: run make test"]
+async fn the_contact_sheet_of_a_short_clip_fills_the_grid_of_its_plan() {
+    let fixture = Fixture::new();
+    for frames in [1, 10] {
+        let clip = fixture.make("clip.mp4", &format!("SHORT_VIDEO -frames:v {frames} X264"));
+        let result = fixture.transcode_unchunked(&clip, SHEET).await;
+        let sheet = result.file("sheet.jpg");
+
+        let last_tile = decode_filtered_frames(&sheet, "crop=160:90:496:286").remove(0);
+        assert_eq!(probe_video(&sheet)["height"], 4 + 4 * 94);
+        assert!(measure_difference(&last_tile, &decode_frames(&clip)[frames - 1]) < 12.0);
+    }
+}
+
+#[tokio::test]
 #[ignore = "needs ffmpeg: run make e2e"]
 async fn slow_a_song_with_one_frame_or_a_cover_shows_it_to_the_end() {
     let fixture = Fixture::new();

@@ -132,7 +132,7 @@ fn a_strict_region_passes_after_the_admin_has_changed_the_password() {
     operator.sign_in(24 * 3600);
     deploy(&operator);
 
-    operator.region.must_succeed(&["user", "add", "admin"]).unwrap();
+    operator.region.must_succeed(&["user", "password", "admin"]).unwrap();
     check(&operator);
     operator.region.ensure_rights_sufficed().unwrap();
     check_secrets_in_an_error_are_masked(&operator);

@@ -91,7 +91,7 @@ fn with_machines_the_documented_live_stream_works_as_written() -> anyhow::Result
             \"${VP_WEB_URL%/}/api/jobs\" | grep -q '\"is_playable\":true'; do sleep 1; done";
         let script = format!(
             "token=$(vpctl user token \"$VP_WEB_USER\")\n{}\n{played}\n\
-             vpctl streams delete talk\nwait",
+             vpctl streams delete talk --yes\nwait",
             lines.join("\n")
         );
         let path = format!("{}:{}", binaries().display(), std::env::var("PATH")?);

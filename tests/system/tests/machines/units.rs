@@ -49,7 +49,7 @@ fn with_machines_the_log_of_a_slot_is_followed_in_the_journal() -> anyhow::Resul
         let proxy = proxy.context("there is no kube-proxy")?.name;
 
         let mut follow = Command::new(binaries().join("vpctl"));
-        follow.arg("--state").arg(region.state()).args(["logs", &proxy, "--follow", "-n", "1"]);
+        follow.arg("--state-dir").arg(region.state()).args(["logs", &proxy, "--follow", "-n", "1"]);
         let output = region.scratch().join("followed");
         let _follow = Program::start(follow, &output)?;
         let wait_for = |text: &str| {

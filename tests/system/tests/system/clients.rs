@@ -21,6 +21,15 @@ fn a_person_uploads_a_video_in_the_web_app_and_plays_it() -> anyhow::Result<()> 
     })
 }
 
+#[test]
+#[ignore = "needs a region: run make e2e"]
+fn another_site_uploads_imports_and_embeds_videos_and_a_stream() -> anyhow::Result<()> {
+    run_scenario(|region| {
+        vp_system_tests::batches::check_import(region)?;
+        region.run_browser_test("tests/application.test.ts", &[])
+    })
+}
+
 const APPLICATION: &str = r#"
 from pyspark.sql import SparkSession
 spark = SparkSession.builder.getOrCreate()

@@ -13,7 +13,7 @@ use vp_store::batches::{
 
 use crate::arguments::{BatchCommand, BatchStartArguments, DEFAULT_FAILURES, Format};
 use crate::failure::{EXIT_FAILED, EXIT_INTERRUPTED, Exit, Failure};
-use crate::terminal::{Screen, confirm, start_spinner, until_ctrl_c};
+use crate::terminal::{Screen, confirm, confirm_deletion, start_spinner, until_ctrl_c};
 use crate::view;
 
 pub async fn run(store: &Store, screen: &Screen, command: BatchCommand) -> Exit {
@@ -33,8 +33,11 @@ pub async fn run(store: &Store, screen: &Screen, command: BatchCommand) -> Exit 
         BatchCommand::Cancel { batch } => {
             cancel(store, screen, &batches::find_id(store, &batch).await?).await
         }
-        BatchCommand::Delete { batch } => {
+        BatchCommand::Delete { batch, yes } => {
             let id = batches::find_id(store, &batch).await?;
+            let question = format!("This makes vp forget what batch {id} has done.");
+            confirm_deletion(screen, &question, yes).await?;
+
             batches::delete(store, &id).await?;
             let text = format!("batch {id} is deleted; what it has delivered stays\n");
             view::show(screen, &json!({"batch": id}), &text)

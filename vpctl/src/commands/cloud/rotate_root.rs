@@ -63,6 +63,6 @@ pub async fn reset_keys(cloud: &Cloud, screen: &Screen, yes: bool) -> Exit {
     deployment.discard_trust().await?;
     let text = "the keys are discarded, and `vpctl cloud up` creates new ones\n\
                 If admin still has its first password, replace that afterwards with \
-                `vpctl cloud shell vpctl user add admin --admin`.\n";
+                `vpctl cloud shell vpctl user password admin`.\n";
     view::show(screen, &json!({"discarded": true}), text)
 }

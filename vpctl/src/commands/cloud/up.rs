@@ -65,8 +65,16 @@ async fn transcode_sample(store: &Store, path: &Path, screen: &Screen) -> Result
     let name = &file_name(path);
     let key = &jobs::create_key(FIRST_USER, name);
     let bytes = path.metadata().map_err(Failure::file(path))?.len();
-    let upload =
-        NewUpload { path, bytes, name, key, recipe: "web", recipe_version: None, edits: None };
+    let upload = NewUpload {
+        path,
+        bytes,
+        name,
+        key,
+        recipe: "web",
+        recipe_version: None,
+        edits: None,
+        metadata: &vp_jobs::records::Metadata::new(),
+    };
     let id = jobs::submit(store, upload, &mut |_| ()).await?;
 
     let bars = MultiProgress::new();
@@ -84,7 +92,8 @@ async fn transcode_sample(store: &Store, path: &Path, screen: &Screen) -> Result
 }
 
 async fn show_summary(cloud: &Cloud, screen: &Screen, password: Option<&str>) -> Exit {
-    let advice = format!("as before; `vpctl cloud shell vpctl user add {FIRST_USER}` replaces it");
+    let advice =
+        format!("as before; `vpctl cloud shell vpctl user password {FIRST_USER}` replaces it");
     let password_text = password.unwrap_or(&advice);
     let web_url = cloud.find_web_url().await?;
     let mut text = format!(

@@ -3,7 +3,6 @@
 mod logs;
 
 use std::collections::BTreeMap;
-use std::io::IsTerminal;
 use std::path::Path;
 use std::time::Duration;
 
@@ -23,7 +22,7 @@ use crate::commands::kubeconfig;
 use crate::dev::selection::{DEFAULT_REGION, find_implied_region, find_state_directory};
 use crate::failure::{EXIT_DEGRADED, Exit, Failure};
 use crate::region::NoRegion;
-use crate::terminal::{Screen, Style, confirm, start_spinner};
+use crate::terminal::{Screen, Style, confirm_deletion, start_spinner};
 use crate::view;
 use crate::view::steps::{self, print_step};
 use crate::view::table::{Cell, Table};
@@ -257,7 +256,7 @@ async fn confirm_removal(
     }
 
     let has_buckets = state.join("s3").exists();
-    if yes || !has_buckets || !std::io::stdin().is_terminal() {
+    if !has_buckets {
         return Ok(());
     }
     let question = format!(
@@ -265,7 +264,7 @@ async fn confirm_removal(
          `vpctl dev stop` would keep them.",
         state.display()
     );
-    confirm(screen, &question, "yes").await
+    confirm_deletion(screen, &question, yes).await
 }
 
 async fn down(flags: &ContextArguments, state: &Path, screen: &Screen) -> Exit {

@@ -16,7 +16,7 @@ use vp_proto::status::{ClusterStatus, Health, Lifecycle, NodeStatus};
 
 use self::recovery::Recovery;
 use self::report::Report;
-use super::mutations::find_node;
+use super::node_names::find_node;
 use crate::arguments::DrillArguments;
 use crate::context::Context;
 use crate::failure::{EXIT_DEGRADED, EXIT_INTERRUPTED, Exit, Failure};

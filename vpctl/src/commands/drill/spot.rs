@@ -12,7 +12,7 @@ use vp_proto::status::{ClusterStatus, Lifecycle, NodeStatus};
 
 use super::report::{Stage, render_stages};
 use crate::arguments::DrillArguments;
-use crate::commands::mutations::find_node;
+use crate::commands::node_names::find_node;
 use crate::context::Context;
 use crate::failure::{EXIT_DEGRADED, EXIT_INTERRUPTED, Exit, Failure};
 use crate::region::LocalInstance;

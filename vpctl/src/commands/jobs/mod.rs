@@ -14,17 +14,19 @@ use indicatif::MultiProgress;
 use serde_json::json;
 use vp_common::clock::unix_ms;
 use vp_jobs::JobId;
-use vp_store::Store;
 use vp_store::jobs::{self, Job, JobState};
+use vp_store::search::{Filter, search};
+use vp_store::{ClusterStore, Store};
 use vp_trace::{TraceStore, otlp};
 
 use self::download::download;
 use self::render::{advise_retry, describe_deleted_outputs, render_details, render_list};
 use self::watch::wait_until_finished;
-use crate::arguments::JobsCommand;
+use super::user::warn_of_unknown_owner;
+use crate::arguments::{JobsCommand, JobsListArguments};
 use crate::failure::{EXIT_FAILED, Exit, Failure};
-use crate::terminal::Screen;
-use crate::view;
+use crate::terminal::{Screen, confirm_deletion};
+use crate::view::{self, units::to_unix_ms};
 
 pub async fn run(store: &Store, screen: &Screen, command: JobsCommand) -> Exit {
     let find = async |prefix: String| {
@@ -32,7 +34,7 @@ pub async fn run(store: &Store, screen: &Screen, command: JobsCommand) -> Exit {
         job.inspect(|job| screen.report_damaged(&job.damaged))
     };
     match command {
-        JobsCommand::List { limit } => list(store, screen, limit).await,
+        JobsCommand::List(arguments) => list(store, screen, arguments).await,
         JobsCommand::Show { job } => {
             let job = find(job).await?;
             view::show(screen, &job, &render_details(&job, screen))?;
@@ -46,9 +48,28 @@ pub async fn run(store: &Store, screen: &Screen, command: JobsCommand) -> Exit {
             rows::print(store, screen, &find(arguments.job.clone()).await?, arguments).await
         }
         JobsCommand::Cancel { job } => cancel(store, screen, &find(job).await?).await,
-        JobsCommand::Delete { job } => delete(store, screen, &find(job).await?).await,
+        JobsCommand::Delete { jobs: prefixes, yes } => {
+            // All are found first, so that a mistyped id deletes nothing.
+            let mut jobs = Vec::new();
+            for prefix in prefixes {
+                jobs.push(find(prefix).await?);
+            }
+            delete(store, screen, &jobs, yes).await
+        }
         JobsCommand::Retry { job, wait } => retry(store, screen, &find(job).await?, wait).await,
     }
+}
+
+/// Shows a job for `vpctl explain`, with the commands that say more.
+pub fn explain(screen: &Screen, job: &Job) -> Exit {
+    screen.report_damaged(&job.damaged);
+    let id = &job.job;
+    let text = format!(
+        "{}\n`vpctl jobs trace {id}` shows where its time went, \
+         and `vpctl logs --job {id}` its logs\n",
+        render_details(job, screen)
+    );
+    view::show(screen, job, &text)
 }
 
 async fn trace(store: &Store, screen: &Screen, job: &Job, as_otlp: bool) -> Exit {
@@ -98,9 +119,19 @@ fn explain_missing_result(job: &Job) -> Failure {
     Failure::with_advice(format!("job {} is {}{reason}", job.job, job.state), advice)
 }
 
-async fn list(store: &Store, screen: &Screen, limit: usize) -> Exit {
-    let listing = jobs::list(store, limit).await?;
+async fn list(store: &Store, screen: &Screen, arguments: JobsListArguments) -> Exit {
+    let JobsListArguments { limit, mut filter, since, until } = arguments;
+    filter.from_unix_ms = since.map(to_unix_ms);
+    filter.to_unix_ms = until.map(to_unix_ms);
+    if let Ok(web) = ClusterStore::open(store) {
+        warn_of_unknown_owner(&web, screen, filter.owner.as_deref()).await;
+    }
+
+    let listing = search(store, &filter, limit).await?;
     screen.report_damaged(&listing.damaged);
+    if listing.records.is_empty() && filter != Filter::default() {
+        return view::show(screen, &listing.records, "no job matches\n");
+    }
     view::show(screen, &listing.records, &render_list(&listing.records, screen, unix_ms()))
 }
 
@@ -120,17 +151,35 @@ async fn cancel(store: &Store, screen: &Screen, job: &Job) -> Exit {
     view::show(screen, &output, &text)
 }
 
-async fn delete(store: &Store, screen: &Screen, job: &Job) -> Exit {
-    jobs::delete(store, job).await?;
+/// A job that cannot be deleted does not keep the others from it.
+async fn delete(store: &Store, screen: &Screen, selected: &[Job], yes: bool) -> Exit {
+    let table = render_list(selected, screen, unix_ms());
+    let question = format!("{table}This deletes these jobs, with their uploads and results.");
+    confirm_deletion(screen, &question, yes).await?;
 
-    let id = &job.job;
-    let output = json!({"job": id, "deleted": true});
-    let text = if job.batch.is_some() {
-        format!("job {id} is deleted; its source and what it has delivered stay\n")
-    } else {
-        format!("job {id} is deleted, with its video and its results\n")
-    };
-    view::show(screen, &output, &text)
+    let mut outputs = Vec::new();
+    let mut text = String::new();
+    for job in selected {
+        if let Err(error) = jobs::delete(store, job).await {
+            screen.print_error(&error.into());
+            continue;
+        }
+
+        let id = &job.job;
+        outputs.push(json!({"job": id, "deleted": true}));
+        text += &if job.destination.is_some() || job.batch.is_some() {
+            format!("job {id} is deleted; its source and what it has delivered stay\n")
+        } else {
+            format!("job {id} is deleted, with its video and its results\n")
+        };
+    }
+
+    if selected.len() > 1 {
+        view::show(screen, &outputs, &text)?;
+    } else if let Some(output) = outputs.first() {
+        view::show(screen, output, &text)?;
+    }
+    Ok(if outputs.len() == selected.len() { 0 } else { EXIT_FAILED })
 }
 
 async fn retry(store: &Store, screen: &Screen, job: &Job, wait: bool) -> Exit {

@@ -80,6 +80,7 @@ pub fn render_details(job: &Job, screen: &Screen) -> String {
         _ => "reason",
     };
     add_row(label, describe_reason(job));
+    add_row("code", describe_failure_code(job));
 
     add_row("owner", job.owner.clone());
     add_row("batch", job.batch.clone());
@@ -94,6 +95,9 @@ pub fn render_details(job: &Job, screen: &Screen) -> String {
     add_row("size", format_upload_size(job));
     add_row("recipe", describe_recipe(job));
     add_row("edits", job.edits.as_ref().map(ToString::to_string));
+    for (key, value) in &job.metadata {
+        add_row("metadata", Some(format!("{key}={value}").replace(char::is_control, " ")));
+    }
 
     add_row("submitted", job.submitted_unix_ms.map(|unix_ms| format!("{} UTC", moment(unix_ms))));
     add_row("chunks", job.format_chunks());
@@ -119,6 +123,12 @@ pub fn render_details(job: &Job, screen: &Screen) -> String {
     }
 
     render_fields(&rows, screen)
+}
+
+fn describe_failure_code(job: &Job) -> Option<String> {
+    let advice = if job.is_retryable? { "a retry can help" } else { "a retry cannot help" };
+    let code = serde_json::json!(job.reason_code?);
+    Some(format!("{}; {advice}", code.as_str()?))
 }
 
 fn describe_recipe(job: &Job) -> Option<String> {
@@ -176,6 +186,19 @@ it is not a video
             let text = render_details(&job, &Screen::plain());
             assert!(text.contains(&format!("\n{label:9}  Why.\n")), "{text}");
         }
+    }
+
+    #[test]
+    fn a_failure_has_its_code_and_says_whether_a_retry_can_help() {
+        let job = Job {
+            reason_code: Some(vp_jobs::records::ReasonCode::BadInput),
+            is_retryable: Some(false),
+            metadata: [("lesson".to_owned(), "7".to_owned())].into(),
+            ..job(JobState::Failed)
+        };
+        let text = render_details(&job, &Screen::plain());
+        assert!(text.contains("code       bad_input; a retry cannot help\n"), "{text}");
+        assert!(text.contains("metadata   lesson=7\n"), "{text}");
     }
 
     #[test]

@@ -10,16 +10,17 @@ use serde::Serialize;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use vp_aws::s3::StoreError;
-use vp_jobs::records::Output;
+use vp_jobs::records::{MAX_METADATA_BYTES, Metadata, Output};
 use vp_jobs::{JobId, keys};
-use vp_store::Store;
 use vp_store::jobs::{self, Job, JobState, NewUpload};
+use vp_store::{ClusterStore, Store};
 
 use super::download::download;
 use super::edits::CheckedEdits;
 use super::watch::wait_until_finished;
 use crate::arguments::{Format, SubmitArguments};
 use crate::commands::recipes;
+use crate::commands::user::warn_of_unknown_owner;
 use crate::failure::{EXIT_FAILED, EXIT_INTERRUPTED, Exit, Failure};
 use crate::terminal::{Screen, Style, add_bytes_bar, until_ctrl_c};
 use crate::view;
@@ -54,6 +55,7 @@ struct Submitter<'a> {
     recipe_version: Option<String>,
     /// The edits as JSON, for the metadata of each upload.
     edits: Option<String>,
+    metadata: Metadata,
     bars: MultiProgress,
     upload_permits: Semaphore,
     /// The job of each file that has been uploaded.
@@ -70,12 +72,17 @@ pub async fn run(
     options: SubmitArguments,
     first_user: &str,
 ) -> Exit {
+    refuse_urls(&options.files)?;
+    let metadata = collect_metadata(&options.metadata)?;
     let recipe_version = pin_recipe(store, &options.recipe).await?;
     let owner = options.owner.as_deref().unwrap_or(first_user);
     if !keys::is_owner(owner) {
         return Err(Failure::Usage(format!(
             "owner {owner:?}: letters, digits, - and _ are allowed, and dots inside; 64 at most"
         )));
+    }
+    if let Ok(web) = ClusterStore::open(store) {
+        warn_of_unknown_owner(&web, screen, options.owner.as_deref()).await;
     }
     check_paths(&options).await?;
     let edits = CheckedEdits::new(&options.edits, &options.files)?.store(store, owner).await?;
@@ -87,6 +94,7 @@ pub async fn run(
         owner,
         recipe_version,
         edits,
+        metadata,
         bars: MultiProgress::new(),
         upload_permits: Semaphore::new(CONCURRENT_UPLOADS),
         jobs: RefCell::default(),
@@ -107,6 +115,26 @@ pub async fn run(
         return Ok(EXIT_FAILED);
     };
     report_results(screen, outcomes, options.wait)
+}
+
+fn refuse_urls(files: &[PathBuf]) -> Result<(), Failure> {
+    let Some(url) = files.iter().find(|file| file.to_string_lossy().contains("://")) else {
+        return Ok(());
+    };
+    Err(Failure::Usage(format!(
+        "{} is not a local file; for videos in S3, use `vpctl batch start` with a prefix, \
+         or POST /api/jobs of the HTTP API with one object",
+        url.display()
+    )))
+}
+
+fn collect_metadata(entries: &[(String, String)]) -> Result<Metadata, Failure> {
+    let metadata = entries.iter().cloned().collect();
+    if jobs::encode_metadata(&metadata).len() > MAX_METADATA_BYTES {
+        let rule = format!("--metadata can have at most {MAX_METADATA_BYTES} bytes, as JSON");
+        return Err(Failure::Usage(rule));
+    }
+    Ok(metadata)
 }
 
 /// Refuses wrong paths now, so that they do not show up only after a long upload.
@@ -209,6 +237,7 @@ impl Submitter<'_> {
             recipe: &self.options.recipe,
             recipe_version: self.recipe_version.as_deref(),
             edits: self.edits.as_deref(),
+            metadata: &self.metadata,
         };
         self.uploading.borrow_mut().insert(key.clone());
         let submitted = jobs::submit(self.store, upload, &mut |sent| bar.set_position(sent)).await;
@@ -355,6 +384,7 @@ mod tests {
             files: files.iter().map(PathBuf::from).collect(),
             recipe: "default".to_owned(),
             owner: None,
+            metadata: Vec::new(),
             wait: true,
             output: Some(PathBuf::from("out")),
             timeout: None,

@@ -105,7 +105,8 @@ fn parse_recipe(
     text: &str,
     load_watermark: impl FnOnce(&Watermark) -> Result<Vec<u8>, String>,
 ) -> Result<Recipe, Problem> {
-    let file: RecipeFile = serde_saphyr::from_str(text)?;
+    let file: RecipeFile =
+        serde_saphyr::from_str(text).map_err(|error| Problem::from_yaml(&error, text))?;
     if file.outputs.value.is_empty() {
         return Err(Problem::new(&file.outputs, "outputs is empty; at least one output is needed"));
     }

@@ -52,7 +52,7 @@ impl Recipe {
         ] {
             if is_missing {
                 return Err(format!(
-                    "the recipe {} needs `def {entry_point}(frame):` in the function {name}",
+                    "the recipe {} needs the function {name} to define {entry_point}(frame)",
                     self.name
                 ));
             }

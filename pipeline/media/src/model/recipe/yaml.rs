@@ -18,7 +18,8 @@ use super::error::Problem;
 /// the output's `kind` in an earlier pass, so it knows which `T` to ask for.
 pub fn read_output<T: DeserializeOwned>(text: &str, index: usize) -> Result<T, Problem> {
     let finder = OutputFinder { index, output_type: PhantomData };
-    Ok(serde_saphyr::with_deserializer_from_str(text, |yaml| finder.deserialize(yaml))?)
+    serde_saphyr::with_deserializer_from_str(text, |yaml| finder.deserialize(yaml))
+        .map_err(|error| Problem::from_yaml(&error, text))
 }
 
 /// Visits the recipe's top-level map, and then its list of outputs.

@@ -144,7 +144,7 @@ impl Browser {
     }
 
     async fn upload(&self, video: &[u8]) -> Result<JobId, Failure> {
-        let file = json!({"name": "vp verify.mp4", "bytes": video.len(), "recipe": "web"});
+        let file = json!({"name": "vp verify.mp4", "bytes": video.len(), "multipart": true});
         let begin = self.request(Method::POST, "uploads").json(&file);
         let Upload { upload, part_bytes } = fetch_json("beginning the upload", begin).await?;
 
