@@ -315,14 +315,17 @@ test("the web app has a strict CSP, and the API describes itself", async () => {
 
 test("the first view is small", async () => {
   const html = await (await fetch(harness.url)).text();
-  const files = [...html.matchAll(/\/assets\/[\w.-]+\.(?:js|css)/g)].map(([path]) => path);
-  assert.equal(files.length, 2);
-  const sizes = await Promise.all(
-    files.map(async (path) =>
-      Number((await fetch(harness.url + path)).headers.get("content-length")),
-    ),
-  );
-  assert.ok(sizes.every((size) => size > 0) && sizes[0]! + sizes[1]! < 60_000, String(sizes));
+  const names = new Set(html.match(/(?<=\/assets\/)[\w-]+\.(js|css)/g));
+  let bytes = 0;
+  for (const name of names) {
+    const response = await fetch(`${harness.url}/assets/${name}`);
+    bytes += Number(response.headers.get("content-length"));
+    // Only hls.js and the chart are loaded later.
+    const imported = (await response.text()).match(/(?<="\.\/)(?!hls-|history-)[\w-]+\.js/g);
+    imported?.forEach((other) => names.add(other));
+  }
+  assert.match([...names].join(), /app-/);
+  assert.ok(bytes > 0 && bytes < 60_000, `${bytes} bytes`);
 });
 
 test("a job record that is damaged does not hide the others", async () => {
