@@ -49,7 +49,9 @@ export function VideoPage({ id }: { id: string }) {
         {isFinished(job) && <Timeline job={job} />}
       </JobCard>
       <Details job={job} />
-      {isOwn(job) && <LinkSection subject={job} outputCount={job.outputs.length} />}
+      {isOwn(job) && !job.destination && (
+        <LinkSection subject={job} outputCount={job.outputs.length} />
+      )}
     </>
   );
 }

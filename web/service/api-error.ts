@@ -47,6 +47,7 @@ export const ERROR_CODES = {
   ],
   405: ["method-not-allowed"],
   409: [
+    "job-delivered",
     "job-finished",
     "job-open",
     "live-off",

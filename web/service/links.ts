@@ -51,9 +51,13 @@ export class Links {
     this.#dependencies = dependencies;
   }
 
-  /** Throws unless the job belongs to this owner. */
+  /** Throws unless the job belongs to this owner, and vp keeps its outputs. */
   async findJobTarget(owner: string, id: string): Promise<ShareTarget> {
-    return toShareTarget(await this.#dependencies.actions.getOwned(owner, id));
+    const job = await this.#dependencies.actions.getOwned(owner, id);
+    if (!job.destination) return toShareTarget(job);
+
+    const message = `This video is delivered to ${job.destination}, so serve it from there.`;
+    throw new ApiError(409, "job-delivered", message);
   }
 
   /** Throws unless the stream belongs to this owner. */

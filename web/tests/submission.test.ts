@@ -190,6 +190,8 @@ test("an administrator submits an object within the prefixes of batches", async 
     etag,
   );
 
+  assert.equal((await request("POST", `/api/jobs/${job}/share`)).body.code, "job-delivered");
+
   await closeJob(harness, job, "failed");
   const retry = (await request("POST", `/api/jobs/${job}/retry`)).body.job;
   assert.partialDeepStrictEqual((await request("GET", `/api/jobs/${retry}`)).body, {
