@@ -5,9 +5,8 @@ import path from "node:path";
 import type { Accounts } from "./accounts.ts";
 import { ApiError } from "./api-error.ts";
 import { computeBroadcastJobId, isRetry, isVisible, sanitizeFileName } from "./ids.ts";
-import { formatUrl } from "./imports.ts";
 import type { Imports } from "./imports.ts";
-import { isFromStream, isImport, isUpload } from "./input.ts";
+import { formatUrl, isFromStream, isImport, isUpload } from "./input.ts";
 import { isFinished } from "./job-state.ts";
 import { OPEN_MAX_AGE_MS } from "./job-index.ts";
 import type { JobIndex } from "./job-index.ts";
@@ -150,15 +149,12 @@ export class JobActions {
 
     const name = sanitizeFileName(path.posix.basename(original.key));
     const key = `${owner}/${RETRY_PREFIX}${randomUUID()}/${name}`;
-    await this.#quota.reserve(owner, { key, bytes: original.size, upload_id: null });
-    try {
+    return this.#quota.whileReserved(owner, key, original.size, async () => {
       await this.#store.copy(this.#buckets.uploads, original.key, key);
       const newId = await this.#index.register(key);
       if (!newId) throw new ApiError(410, "source-gone", problem);
       return newId;
-    } finally {
-      await this.#quota.release(owner, key);
-    }
+    });
   }
 
   /** Does the same as `begin_export` in pipeline/transcode, if the quota has room for `bytes`. */
@@ -172,18 +168,10 @@ export class JobActions {
     const input = { stream, ...source.export };
     const plan: Plan = { job, owner, input, outputs: [EXPORT_OUTPUT], spec: EXPORT_SPEC };
 
-    const key = `${owner}/${job}`;
-    await this.#quota.reserve(owner, { key, bytes, upload_id: null });
-    try {
+    await this.#quota.whileReserved(owner, `${owner}/${job}`, bytes, async () => {
       await this.#store.put(results, keys.plan(job), JSON.stringify(plan));
-      await this.#store.put(results, keys.submitted(job), JSON.stringify(submitted));
-      await Promise.all(
-        listMarkerKeys(submitted).map((each) => this.#store.put(results, each, "")),
-      );
-    } finally {
-      await this.#quota.release(owner, key);
-    }
-    this.#index.invalidate([keys.submitted(job)]);
+      await this.#index.submit(submitted);
+    });
     return job;
   }
 

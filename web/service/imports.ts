@@ -4,6 +4,7 @@ import { randomUUID } from "node:crypto";
 import type { Accounts } from "./accounts.ts";
 import { ApiError } from "./api-error.ts";
 import { computeImportJobId } from "./ids.ts";
+import { formatUrl } from "./input.ts";
 import type { JobIndex } from "./job-index.ts";
 import type { Quota } from "./quota.ts";
 import { RecordStore, refuseDamaged } from "./record-store.ts";
@@ -70,15 +71,11 @@ export class Imports {
       submitted_unix_ms: Date.now(),
     };
 
-    const reservation = `${owner}/${job}`;
-    await quota.reserve(owner, { key: reservation, bytes: 0, upload_id: null });
-    try {
+    await quota.whileReserved(owner, `${owner}/${job}`, 0, async () => {
       // The S3 event of the reference begins the job, so the job never exists without one.
       await store.putIfAbsent(buckets.results, keys.reference(job), JSON.stringify(submitted));
       await index.submit(submitted);
-    } finally {
-      await quota.release(owner, reservation);
-    }
+    });
     return job;
   }
 
@@ -103,10 +100,6 @@ export class Imports {
       throw new ApiError(400, "bad-request", "destination: its outputs could replace the source.");
     }
   }
-}
-
-export function formatUrl({ bucket, prefix }: Location): string {
-  return `s3://${bucket}/${prefix}`;
 }
 
 function contains(directory: Location, other: Location): boolean {

@@ -2,7 +2,7 @@
 
 import path from "node:path";
 import { computeBroadcastJobId, computeImportJobId, computeUploadJobId, getOwner } from "./ids.ts";
-import type { Broadcast, Import, JobInput, Submitted, Upload } from "./records.ts";
+import type { Broadcast, Import, JobInput, Location, Submitted, Upload } from "./records.ts";
 
 export function isUpload(input: JobInput): input is Upload {
   return "key" in input;
@@ -43,4 +43,8 @@ export function getJobName(record: Submitted): string {
   if (isFromStream(record)) return record.title;
   const { key } = isUpload(record) ? record : record.source;
   return record.file_name ?? path.posix.basename(key);
+}
+
+export function formatUrl({ bucket, prefix }: Location): string {
+  return `s3://${bucket}/${prefix}`;
 }

@@ -13,7 +13,7 @@ import { isFinished } from "./job-state.ts";
 import { buildJob, describeUpload } from "./job.ts";
 import type { Records } from "./job.ts";
 import { log } from "./log.ts";
-import { listMarkerKeys, parseMarker } from "./markers.ts";
+import { listMarkerKeys, newestFirst, parseMarker } from "./markers.ts";
 import type { Marker } from "./markers.ts";
 import { ReadCache } from "./read-cache.ts";
 import { schemas } from "./record-store.ts";
@@ -337,10 +337,6 @@ function parseSubmission(id: string, value: object): Submitted | undefined {
   const record = parseOwn(id, schemas.Submitted, value);
   if (computeJobId(record) === id) return record;
   throw new Error("it names the upload of another job");
-}
-
-function newestFirst(a: Job, b: Job): number {
-  return b.submitted_unix_ms - a.submitted_unix_ms || a.job.localeCompare(b.job);
 }
 
 /** Returns the jobs that exist. */

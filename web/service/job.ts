@@ -6,6 +6,7 @@ import { hasEnded } from "./broadcast.ts";
 import { computeUploadJobId, encodeFileName, encodeMetadata } from "./ids.ts";
 import type { JobSettings } from "./ids.ts";
 import {
+  formatUrl,
   getInputOwner,
   getJobName,
   isBroadcast,
@@ -70,7 +71,7 @@ export function buildJob(records: Records): Job {
     recipe: submitted.recipe,
     edits: parseEdits(submitted),
     metadata: submitted.metadata ?? {},
-    destination: destination ? `s3://${destination.bucket}/${destination.prefix}` : null,
+    destination: destination ? formatUrl(destination) : null,
     submitted_unix_ms: submitted.submitted_unix_ms,
     closed_unix_ms: closed?.closed_unix_ms ?? null,
     duration_s: duration ?? null,

@@ -24,6 +24,13 @@ export function computeRank(unixMs: number): string {
   return String(Math.max(0, LAST_UNIX_MS - unixMs));
 }
 
+type RankedJob = Pick<Submitted, "job" | "submitted_unix_ms">;
+
+/** Sorts jobs in the order in which S3 lists their markers. */
+export function newestFirst(a: RankedJob, b: RankedJob): number {
+  return b.submitted_unix_ms - a.submitted_unix_ms || a.job.localeCompare(b.job);
+}
+
 export function listMarkerKeys(submitted: Submitted): string[] {
   const { job, submitted_unix_ms } = submitted;
   const owner = getInputOwner(submitted);

@@ -129,6 +129,21 @@ export class Quota {
     return stored.reservations.find(isRequested)!;
   }
 
+  /** Holds a reservation for a job that has no upload, until `submit` has registered it. */
+  async whileReserved<Result>(
+    owner: string,
+    key: string,
+    bytes: number,
+    submit: () => Promise<Result>,
+  ): Promise<Result> {
+    await this.reserve(owner, { key, bytes, upload_id: null });
+    try {
+      return await submit();
+    } finally {
+      await this.release(owner, key);
+    }
+  }
+
   /** Call it after the job is registered, or after its upload was aborted. */
   async release(owner: string, key: string): Promise<void> {
     await this.#updateReservations(owner, async (reservations) =>

@@ -12,7 +12,7 @@ import { isVisible } from "./ids.ts";
 import { PAGE_SIZE } from "./job-index.ts";
 import type { JobIndex } from "./job-index.ts";
 import { log } from "./log.ts";
-import { computeRank, MARKER_DELAY_MS } from "./markers.ts";
+import { computeRank, MARKER_DELAY_MS, newestFirst } from "./markers.ts";
 import type { Marker } from "./markers.ts";
 import { ReadCache } from "./read-cache.ts";
 import { RecordStore } from "./record-store.ts";
@@ -93,10 +93,6 @@ function isInInterval({ submitted_unix_ms }: Candidate, filter: Filter): boolean
 /** Positions sort like markers, with the newest job first. */
 function getPosition({ job, submitted_unix_ms }: Candidate): string {
   return `${computeRank(submitted_unix_ms)}-${job}`;
-}
-
-function newestFirst(a: Candidate, b: Candidate): number {
-  return b.submitted_unix_ms - a.submitted_unix_ms || (a.job < b.job ? -1 : 1);
 }
 
 export class JobSearch {
