@@ -19,14 +19,14 @@ use base64::engine::general_purpose::STANDARD;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType, date_time_ymd,
+    KeyUsagePurpose, PublicKeyData, SanType, date_time_ymd,
 };
 use rustls::pki_types::CertificateDer;
 use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 
 use crate::certificate::{OTHER, Serial};
-use crate::credentials::Credentials;
+use crate::credentials::{Credentials, KEY_ALGORITHM};
 use crate::name::{Name, Rank};
 use crate::request::Request;
 use crate::root_hash::RootHash;
@@ -133,7 +133,7 @@ fn member_parameters(name: &Name) -> Result<CertificateParams, AuthorityError> {
 
 impl Root {
     fn create(cluster: &str) -> Result<Self, AuthorityError> {
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
+        let key = KeyPair::generate_for(KEY_ALGORITHM)?;
         let parameters = root_parameters(cluster, &key);
         let certificate = parameters.self_signed(&key)?.der().clone();
         Ok(Self { certificate, issuer: Issuer::new(parameters, key) })
@@ -148,7 +148,7 @@ impl Root {
         let certificate = CertificateDer::from(STANDARD.decode(&sealed.root).map_err(malformed)?);
         let key = STANDARD.decode(&sealed.key).map_err(malformed)?;
         let key = with.open(&purpose(cluster, &RootHash::of(&certificate)), &key)?;
-        let key = KeyPair::from_pkcs8_der_and_sign_algo(&key.into(), &PKCS_ECDSA_P256_SHA256)?;
+        let key = KeyPair::from_pkcs8_der_and_sign_algo(&key.into(), KEY_ALGORITHM)?;
         Ok(Self { certificate, issuer: Issuer::new(root_parameters(cluster, &key), key) })
     }
 
@@ -311,7 +311,7 @@ impl Authority {
 
     fn complete(&self, mut parameters: CertificateParams) -> Result<Credentials, AuthorityError> {
         parameters.serial_number = Some([&[OTHER][..], &random::<15>()?].concat().into());
-        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
+        let key = KeyPair::generate_for(KEY_ALGORITHM)?;
         Ok(Credentials::new(self.sign(&parameters, &key)?, key.serialized_der()))
     }
 

@@ -7,12 +7,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 
 use pem::{EncodeConfig, LineEnding, Pem};
+use rcgen::SignatureAlgorithm;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
 use crate::certificate::{Certificate, CertificateError};
 use crate::root_hash::RootHash;
+
+/// The algorithm of all keys in a cluster. The authority refuses requests with any other.
+pub(crate) static KEY_ALGORITHM: &SignatureAlgorithm = &rcgen::PKCS_ECDSA_P256_SHA256;
 
 /// The cryptography of all TLS connections.
 #[expect(deprecated, reason = "ring lacks post-quantum algorithms, but aws-lc is slow to build")]

@@ -7,7 +7,7 @@ use rcgen::{
 };
 use rustls::pki_types::{CertificateDer, CertificateSigningRequestDer};
 
-use crate::credentials::Credentials;
+use crate::credentials::{Credentials, KEY_ALGORITHM};
 use crate::name::Name;
 
 /// Size limit of a request, in bytes. Those of agents have about 300.
@@ -43,7 +43,7 @@ impl Request {
         let read =
             CertificateSigningRequestParams::from_der(&CertificateSigningRequestDer::from(der))
                 .map_err(|_| RequestError::Malformed)?;
-        if read.public_key.algorithm() != &rcgen::PKCS_ECDSA_P256_SHA256 {
+        if read.public_key.algorithm() != KEY_ALGORITHM {
             return Err(RequestError::Key);
         }
         let [SanType::URI(uri)] = read.params.subject_alt_names.as_slice() else {
@@ -67,7 +67,7 @@ pub struct KeyAndCsr {
 impl KeyAndCsr {
     /// Creates a key and a request for a certificate for `name`.
     pub fn new(name: &Name) -> Result<Self, RequestError> {
-        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+        let key = KeyPair::generate_for(KEY_ALGORITHM)?;
         let mut parameters = CertificateParams::default();
         parameters.distinguished_name = DistinguishedName::new();
         parameters.subject_alt_names = vec![SanType::URI(name.to_string().try_into()?)];
