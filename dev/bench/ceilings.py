@@ -119,6 +119,13 @@ def read_concurrency(region: Region) -> dict[str, int]:
     }
 
 
+def compute_lambda_capacities(region: Region, usage: Usage, item_count: int) -> dict[str, Capacity]:
+    return {
+        name: Capacity(usage.lambdas_s[name] / item_count, at_once)
+        for name, at_once in read_concurrency(region).items()
+    }
+
+
 def start_batch(region: Region, source: str, *options: str) -> dict:
     destination = f"s3://site/{os.urandom(4).hex()}/"
     command = ["batch", "start", f"s3://archive/{source}/", "--to", destination, "--yes"]
@@ -175,10 +182,7 @@ def time_clips(region: Region, waiting_load: float, micro_batch_s: float) -> dic
     many = measure_usage(region, lambda: run_batch(region, "many"))
     few = measure_usage(region, lambda: [run_batch(region, "one") for _ in range(SINGLE_ITEMS)])
 
-    stages = {
-        name: Capacity(few.lambdas_s[name] / SINGLE_ITEMS, at_once)
-        for name, at_once in read_concurrency(region).items()
-    }
+    stages = compute_lambda_capacities(region, few, SINGLE_ITEMS)
     # A clip has one empty record, which takes no longer than a full one of the hour.
     stages["Kafka's intake"] = Capacity(micro_batch_s, MAX_RECORDS)
     stages["driver"] = Capacity(compute_driver_s(many, waiting_load) / BATCH_ITEMS, 1)
@@ -190,10 +194,7 @@ def time_hours(region: Region, waiting_load: float, intake_s: float) -> dict[str
     video = inputs.find_tiny_hour(TINY_HOUR)
     hour = measure_usage(region, lambda: region.finish(region.submit(video)))
 
-    stages = {
-        name: Capacity(hour.lambdas_s[name], at_once)
-        for name, at_once in read_concurrency(region).items()
-    }
+    stages = compute_lambda_capacities(region, hour, item_count=1)
     stages["Kafka's intake"] = Capacity(intake_s, MAX_RECORDS // HOUR_RECORDS)
     stages["driver"] = Capacity(compute_driver_s(hour, waiting_load), 1)
     return stages
