@@ -41,7 +41,8 @@ def run_bench(clone: Path, failing: str = "") -> list[str]:
 def test_a_missed_limit_skips_nothing_and_keeps_the_measurements(tmp_path: Path):
     # The copy writes its results below its own root.
     shutil.copytree(CLONE / "dev/bench", tmp_path / "dev/bench")
-    (tmp_path / "pipeline").symlink_to(CLONE / "pipeline")
+    for directory in ["dev/localcloud", "pipeline"]:
+        (tmp_path / directory).symlink_to(CLONE / directory)
 
     failed_run = run_bench(tmp_path, failing="limits")
     assert {"limits", "speed-suites", "simulator", "video"} <= set(failed_run)

@@ -121,8 +121,6 @@ async fn brokers(record: &Record) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
     use super::*;
     use crate::region::{UpOptions, options};
 
@@ -155,22 +153,9 @@ mod tests {
 
     #[test]
     fn demo_and_benchmarks_unset_every_exported_variable() {
-        let names = names();
-        for script in ["demo/run", "bench/run"] {
-            let text = std::fs::read_to_string(
-                Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(script),
-            )
-            .unwrap();
-            let begin = text
-                .find("AWS_ENDPOINT_URL ")
-                .unwrap_or_else(|| panic!("dev/{script} does not list the exports"));
-            let listed: Vec<&str> = text[begin..]
-                .split_whitespace()
-                .filter(|word| *word != "\\")
-                .take(names.len())
-                .collect();
-            let missing: Vec<&&str> = names.iter().filter(|name| !listed.contains(name)).collect();
-            assert!(missing.is_empty(), "dev/{script} does not unset {missing:?}");
+        let listed: Vec<&str> = include_str!("../../exported-variables.txt").lines().collect();
+        for name in names() {
+            assert!(listed.contains(&name), "exported-variables.txt lacks {name}");
         }
     }
 }
