@@ -42,8 +42,7 @@ class Checkpoint:
     def reset(self) -> None:
         """Makes the next query begin after the last committed batch, with an empty checkpoint.
 
-        So no damaged file can stop it. Neither does it replay an unfinished batch, on which Spark
-        4.1.1 fails with a NullPointerException in its Kafka metrics.
+        Otherwise a damaged file in the checkpoint would stop every later query too.
         """
         self.initial_offsets = self._read_committed_offsets()
         shutil.rmtree(self.directory, ignore_errors=True)
