@@ -37,7 +37,7 @@ pub(crate) fn read_number<T: std::str::FromStr>(name: &str, default: T) -> anyho
 
 impl Settings {
     /// Reads `VP_RESULTS_BUCKET`, `VP_PROBE_LAMBDA`, `VP_PRODUCE_LAMBDA`, `VP_CLUSTER_BUCKET`,
-    /// and if set the limits `VP_MAX_…` (`docs/using/videos.md`).
+    /// and the optional `VP_MAX_…`, which override the limits in `planning::Settings`.
     ///
     /// # Errors
     /// A required variable is missing, or a value is invalid.

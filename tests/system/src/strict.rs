@@ -21,7 +21,8 @@ const FENCED: [&str; 4] = ["etcd-", "kafka-", "driver-", "zookeeper-"];
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 impl Region {
-    /// Calls the control API below `/_instance_manager/` (docs/reference/local-region.md).
+    /// Calls the control API below `/_instance_manager/`
+    /// (dev/localcloud/aws/instance_manager_api.py).
     pub fn control(&self, method: &str, path: &str) -> anyhow::Result<Value> {
         let url = self.record().endpoint_url;
         let answer = request(

@@ -1,5 +1,5 @@
 //! Additional endpoints of the control API for the instance manager
-//! (docs/reference/local-region.md).
+//! (dev/localcloud/aws/instance_manager_api.py).
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
