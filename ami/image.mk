@@ -69,7 +69,7 @@ build/image: build/debian $(JAVA_JARS) $(JAVA_JARS:.jar=.classes) $C/kubernetes 
 
 # The Debian files of a container: the package in the target's name, and what it needs.
 # dpkg has no record of extracted packages, so they are listed where scanners look for them.
-build/container-with-%: build/debian-versions
+build/container-with-%: build/debian-versions ami/image.mk
 	$(begin)
 	$(debian) --quiet --variant=extract --include=$(CONTAINER_PACKAGES),$* \
 		--extract-hook='cp -r "$$1/var/cache/apt/archives" "$$1/debs"' trixie $@.new
