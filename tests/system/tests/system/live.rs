@@ -100,11 +100,12 @@ fn long_a_stream_ends_without_a_good_publisher() -> anyhow::Result<()> {
         let mut publishers = [
             slides.send(&make_clip(region, "slides.mp4", "-t 200 -s 160x90 -g 9999")?, "rtmp")?,
             cancelled.send(&clip, "rtmp")?,
-            radio.send(&make_clip(region, "radio.mp4", "-f lavfi -i sine -t 60 -vn")?, "rtmp")?,
+            radio.send(&make_clip(region, "radio.mp4", "-f lavfi -i sine -t 300 -vn")?, "rtmp")?,
         ];
         region.must_succeed(&["jobs", "cancel", find_job(region, cancelled.name)?.as_str()])?;
         cancelled.wait_notice("was cancelled", seconds(30))?;
-        radio.wait_notice("disconnected. The stream has no video", seconds(40))?;
+        // Live ingest waits 65 s for video, because a camera's first keyframe can be that late.
+        radio.wait_notice("disconnected. The stream has no video", seconds(105))?;
         slides.wait_notice("no keyframe for 2 min", seconds(150))?;
         slides.wait_notice("has ended", seconds(75))?;
         ensure!(
