@@ -17,7 +17,7 @@ from . import policies
 INSTANCE_KEYS_S = 900
 # A Lambda never sees its keys expire, because AWS starts a new process before.
 LAMBDA_KEYS_S = 30 * 24 * 3600
-# The part of their time after which keys get successors. boto3 needs ten minutes of the rest.
+# Keys get successors after this part of their time, well before the clients renew them.
 RENEW_AFTER = 1 / 3
 
 
