@@ -21,7 +21,7 @@ use vp_cluster::{
 };
 
 fn file(name: &str) -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/pinned").join(name)
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("pinned").join(name)
 }
 
 fn history() -> Vec<Command> {

@@ -7,6 +7,7 @@ use serde_json::Value;
 /// Every other crate, and the crates of this repository that it may use.
 const ALLOWED: &str = "
     vp-cluster:
+    vp-cluster-tests:
     vp-common:
     vp-proto: vp-common
     vp-pki: vp-common
