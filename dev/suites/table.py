@@ -51,8 +51,10 @@ def node(*names: str, suffix: str = "test") -> Tests:
     log = "--test-reporter=spec --test-reporter-destination=stdout"
     report = '--test-reporter=junit --test-reporter-destination="$REPORT"'
     files = " ".join(f"tests/{name}.{suffix}.ts" for name in names)
+    # Each file runs in a process of its own, which would compile the AWS SDK again.
+    command = "NODE_COMPILE_CACHE=../build/node-cache node --test --test-concurrency=1"
     # Node ignores a missing file, but ls fails.
-    return Tests(f"cd web; ls {files}; node --test --test-concurrency=1 {log} {report} {files}")
+    return Tests(f"cd web; ls {files}; {command} {log} {report} {files}")
 
 
 def after(preparation: str, tests: Tests) -> Tests:
@@ -66,10 +68,11 @@ def alone(*suites: Suite) -> list[Suite]:
 # ---- Tests
 
 WEB_FILES = {path.name.removesuffix(".test.ts") for path in Path("web/tests").glob("*.test.ts")}
-WEB_SLOW = ["cost", "pages", "playback", "players-slow"]
+WEB_SLOW = ["cost", "guide", "pages", "playback", "players-slow"]
 WEB_OF_SCENARIOS = ["application", "live", "region", "rolling-update", "upload"]
 WEB_OTHERS = sorted(WEB_FILES - {"browser", "deadlines", "units", *WEB_SLOW, *WEB_OF_SCENARIOS})
 DRIVER_REGION = "pipeline/driver/tests/test_end_to_end.py"
+DRIVER_UNITS = f"pipeline/driver/tests --ignore={DRIVER_REGION}"
 AWS_BACKUPS = "dev/localcloud/aws/tests/test_backups.py"
 MOTO = "build/components/moto"
 BUILD_RELEASE = "dev/setup/prerequisites test-release; tests/container/build"
@@ -93,7 +96,7 @@ FIRST_RUN = "tests/container/first-run root; tests/container/first-run user"
 # Suites start in this order, so the longest come first.
 QUICK = [
     Suite("set-up", pytest("tests/setup")),
-    Suite("driver", pytest(f"pipeline/driver/tests --ignore={DRIVER_REGION}")),
+    Suite("driver", pytest(f"{DRIVER_UNITS} -m 'not slow'")),
     Suite("runner", pytest("dev/suites")),
     Suite("web-types", "web/node_modules/.bin/tsc --project web"),
     Suite("web-unit", node("units")),
@@ -102,11 +105,11 @@ QUICK = [
 # The unit tests that need ffmpeg or root are marked as ignored.
 CHECK = [Suite("unit", nextest("check", "--run-ignored default")), *QUICK]
 TEST = [
+    Suite("aws", pytest(f"dev/localcloud/aws/tests --ignore={AWS_BACKUPS}", MOTO), is_light=True),
     Suite("rust", nextest("test")),
     Suite("web", node(*WEB_OTHERS)),
     Suite("web-deadlines", node("deadlines"), is_light=True),
     Suite("browser", node("browser")),
-    Suite("aws", pytest(f"dev/localcloud/aws/tests --ignore={AWS_BACKUPS}", MOTO), is_light=True),
     Suite("media", media("media")),
     *QUICK,
     Suite("smoke", scenarios("smoke"), alone=True),
@@ -114,6 +117,7 @@ TEST = [
 SLOW = [
     Suite("media-slow", media("media-slow")),
     Suite("driver-region", pytest(f"{DRIVER_REGION} -k 'not test_bench_'")),
+    Suite("driver-slow", pytest(f"{DRIVER_UNITS} -m slow")),
     Suite("rust-slow", nextest("e2e")),
     Suite("web-slow", node(*WEB_SLOW)),
     Suite("backups", pytest(AWS_BACKUPS, MOTO)),

@@ -18,7 +18,8 @@ TEST_STEPS = $(call step,Downloading test tools,$(TEST_TOOLS)) \
 	$(call step,Compiling tests,test-binaries)
 test test-all: TEST_TOOLS += build/prometheus
 test e2e test-all bench: TEST_TOOLS += function-packages
-test e2e test-all: TEST_TOOLS += build/players build/python-clients
+test e2e test-all: TEST_TOOLS += build/players
+e2e test-all: TEST_TOOLS += build/python-clients
 E2E_PURPOSES = region test $(if $(PRIVILEGED),machines)
 E2E_STEPS = $(BUILD_STEPS) $(if $(PRIVILEGED),$(IMAGE_STEP)) \
 	$(call step,Preparing clips and a speech model,$(LONG_CLIP) speech-model)

@@ -17,6 +17,10 @@ os.environ.setdefault(
 signal.signal(signal.SIGTERM, signal.default_int_handler)
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "slow: runs in make e2e instead of make test")
+
+
 @pytest.fixture(autouse=True)
 def forget_events(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("vpdriver.common.events._pending", {})

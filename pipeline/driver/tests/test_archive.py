@@ -113,6 +113,7 @@ def measure_day(sim: LiveSimulation) -> tuple[int, int, int]:
     return len(pickle.dumps(state)), len(sim.store.objects), len(sim.store.requests)
 
 
+@pytest.mark.slow
 def test_nothing_grows_in_thirty_days() -> None:
     sim = LiveSimulation(rows_lookahead_s=0)
     # With long segments, the month has 2,880 of them.

@@ -46,7 +46,9 @@ def read_attempt_spans(sim: TimedSimulation, job: str) -> list[Span]:
 
 
 # A clip of 10 s takes between these times, depending on the processor.
-@pytest.mark.parametrize(("cores", "task_s"), [(16, 28), (512, 7)])
+@pytest.mark.parametrize(
+    ("cores", "task_s"), [(16, 28), pytest.param(512, 7, marks=pytest.mark.slow)]
+)
 def test_a_batch_of_clips_keeps_the_cores_busy(cores: int, task_s: float) -> None:
     sim = TimedSimulation(cores, latency_s=LATENCY_S, task_s=task_s)
     sim.start_batch(item_count=20 * cores)
