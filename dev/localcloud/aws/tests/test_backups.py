@@ -85,6 +85,8 @@ class Operator(Buckets):
 @pytest.fixture
 def operator(cluster, tmp_path):  # noqa: F811
     operator = Operator(cluster, tmp_path)
+    # The tests share the buckets, and `user add` refuses an existing name.
+    operator.wipe("cluster/web/users/ada.json")
     operator.run("vpctl user add ada --admin")
     return operator
 
