@@ -95,7 +95,7 @@ async fn export(store: &Store, screen: &Screen, owner: &str, arguments: ExportAr
 }
 
 fn describe_retention(retention: Retention) -> String {
-    let format = |seconds: u64| humantime::format_duration(Duration::from_secs(seconds));
+    let format = |seconds: u64| format_duration(seconds.saturating_mul(1000));
     match (retention.keep_s, retention.resolve_rows_s()) {
         (Some(video_s), Some(rows_s)) if rows_s > video_s => {
             format!("keeps its video for {}, and its rows for {}", format(video_s), format(rows_s))
@@ -131,4 +131,18 @@ fn show_list(screen: &Screen, listing: Listing<StreamSummary>) -> Exit {
         .optional("AGE", |stream| stream.notice.as_ref().map(age))
         .optional("LAST EVENT", |stream| stream.notice.as_ref().map(|notice| &notice.text));
     view::show(screen, &streams, &table.render(screen))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retention_is_described_in_days() {
+        let day_s = 86_400;
+        let retention = Retention { keep_s: Some(7 * day_s), keep_rows_s: Some(90 * day_s) };
+
+        let description = describe_retention(retention);
+        assert_eq!(description, "keeps its video for 7 days, and its rows for 90 days");
+    }
 }
