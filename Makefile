@@ -14,8 +14,7 @@ ifeq ($(MAKELEVEL),0)
 endif
 
 # What the set-up has installed comes before the binaries of this computer.
-INSTALLED := components/node tools nextest uv \
-	$(addprefix toolchains/,debian go micromamba rust)
+INSTALLED := components/node components/python tools nextest uv toolchains/micromamba
 export PATH := $(shell printf '%s:' $(INSTALLED:%='$(CURDIR)/build/%/bin'))$(PATH)
 
 # `trimmed` compiles only the AWS operations that vp calls, and `complete` the published crates.
@@ -44,13 +43,13 @@ BINARIES := vpctl vp-agent vp-coordinator vp-localcloud vp-ingest vp-publish vp-
 # starts after the set-up.
 CONDA := $(wildcard build/conda-forge)
 
-# $(call set-up,PURPOSES,STEPS): installs the packages, toolchains and crates for these purposes,
+# $(call set-up,PURPOSES,STEPS): installs the packages, tools and crates for these purposes,
 # and runs further steps. Roles, pods and Lambdas have other users, and must be able to read it all.
 define set-up
 @dev/setup/prerequisites --ask $(1)
 @umask 022; exec dev/setup/steps build/logs/set-up.log \
 	'Installing Debian packages' 'dev/setup/prerequisites $(1)' \
-	'Installing toolchains' 'dev/setup/toolchains $(1)' \
+	'Preparing toolchains' 'dev/setup/toolchains $(1)' \
 	$(call step,Downloading Rust crates,crates) $(2)
 @[ -e build/conda-forge ] || [ "$(1)" = transcode ] || \
 	echo "Left out, because conda-forge cannot be reached:" \

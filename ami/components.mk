@@ -4,11 +4,13 @@
 C := build/components
 PINS := ami/components
 vpath %.pin $(PINS)/go
+# onnxruntime and ctranslate2 have no wheels for a newer one yet.
+PYTHON_VERSION := $(file <.python-version)
 JAVA_SERVICES := spark zookeeper kafka
 JAVA_JARS := $(JAVA_SERVICES:%=$C/java/%.jar)
 
 .PHONY: components
-components: $(JAVA_JARS:.jar=.jsa) $(addprefix $C/,moto web redis samples bin/versitygw)
+components: $(JAVA_JARS:.jar=.jsa) $(addprefix $C/,jdk moto web redis samples bin/versitygw)
 
 begin = echo "set-up: $@"; rm -rf $@.new; mkdir -p $(@D)
 # The old result stays until the next one replaces it, because a running region may use it.
@@ -30,8 +32,21 @@ python = echo ../../../packages >"$$(echo $(1)/lib/python3*/site-packages)/spark
 $C/zookeeper $C/kafka: $C/%: $(PINS)/%/pom.xml $(PINS)/%/jars.sha256
 	$(begin); $(call jars,$*,$@.new/lib); $(finish)
 
-# The packages suit any Python from 3.11 on. In their own directory, the image's can use them too.
-$C/spark: pipeline/driver/requirements.txt $(wildcard $(PINS)/spark/*) | build/uv
+$C/conda-python: $(PINS)/conda/python.txt
+	$(begin); $(conda) --relocate-prefix $(VP)/components/python; $(finish)
+
+# The instances of a local region have this directory and the JDK in their PATH. This computer's
+# Python is preferred, because root's sandbox runs as `nobody`, who may not reach into the clone.
+PRINT_EXECUTABLE := import os, sys; print(os.path.realpath(sys.executable))
+HOST_PYTHON := $(shell python$(PYTHON_VERSION) -c '$(PRINT_EXECUTABLE)' 2>/dev/null)
+$C/python: .python-version $(if $(HOST_PYTHON),,$C/conda-python)
+	$(begin); mkdir -p $@.new/bin
+	ln -s '$(or $(HOST_PYTHON),../../conda-python/bin/python3)' $@.new/bin/python3
+	ln -s python3 $@.new/bin/python$(PYTHON_VERSION)
+	$(finish)
+
+# In their own directory, the packages also serve the image's Python.
+$C/spark: pipeline/driver/requirements.txt $(wildcard $(PINS)/spark/*) $C/python | build/uv
 	$(begin)
 	uv venv --quiet --relocatable --python python3 $@.new
 	: "PySpark has no wheel, and most of the time to build one would go into compressing jars."
@@ -50,7 +65,7 @@ $C/zookeeper-roles: CLASS_PATH = $C/zookeeper/lib/*
 $C/zookeeper-roles: $(wildcard roles/java/zookeeper/*.java) $C/zookeeper
 $C/spark-roles $C/zookeeper-roles:
 	$(begin)
-	javac --release 17 -proc:none -Xlint:all,-path,-classfile -Werror \
+	javac --release 25 -proc:none -Xlint:all,-path,-classfile -Werror \
 		-classpath '$(CLASS_PATH)' -d $@.new $(filter %.java,$^)
 	$(finish)
 
@@ -81,10 +96,16 @@ archive-classes = output=$$($(1) -Xshare:dump -cp "$(2)" -XX:SharedClassListFile
 $(JAVA_JARS:.jar=.classes): $C/java/%: $(PINS)/java/%.gz
 	mkdir -p $(@D); gzip --decompress <$< >$@
 
-# The archives are made again when Java is upgraded or the clone has moved.
+# The link and the archives are made again when Java is upgraded or the clone has moved.
 JAVA_STAMP := $C/java/made-for-$(firstword $(shell (pwd; java -fullversion || :) 2>&1 | cksum))
 $(JAVA_STAMP):
 	mkdir -p $(@D); rm -f $(@D)/made-for-*; touch $@
+
+$C/jdk: $(JAVA_STAMP)
+	$(begin)
+	home=$$(java -XshowSettings:properties -version 2>&1 | sed -n 's/^ *java.home = //p'); \
+	mkdir -p $@.new/bin; ln -s "$$home/bin/java" $@.new/bin/
+	$(finish)
 
 $C/java/%.jsa: $C/java/%.jar $C/java/%.classes $(JAVA_STAMP)
 	$(begin); $(call archive-classes,java,$(CURDIR)/$<,$(word 2,$^),$@.new); mv -f $@.new $@
@@ -120,7 +141,6 @@ $C/web: web/build.ts $(shell find web/client web/service) web/node_modules
 	$(begin); node web/build.ts $@.new; $(finish)
 
 # flannel loses two backends that vp does not use: one needs a cloud's SDK, the other a C compiler.
-# Its pin is the last release that the Go of dev/setup/tools/conda/go.txt may compile.
 configure.flanneld = sed -i -E '/backend\/(tencentvpc|udp)/d' main.go
 # CoreDNS gets only the plugins of deploy/kubernetes/dns.yaml.j2 and of a local region's resolver.
 DNS_PLUGINS := bind|cache|errors|forward|health|hosts|kubernetes|loadbalance|ready|template

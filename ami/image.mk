@@ -11,7 +11,7 @@ PACKAGES := $(shell grep -v '^\#' ami/packages | paste -sd,)
 CONTAINER_PACKAGES := base-files,ca-certificates,dash,libc6
 VP := /usr/lib/vp
 # Java finds its libraries through /proc. This variable lets it run where that is not mounted.
-JAVA_LIBRARIES := LD_LIBRARY_PATH=/usr/lib/jvm/java-21-openjdk-$$(dpkg --print-architecture)/lib
+JAVA_LIBRARIES := LD_LIBRARY_PATH=/usr/lib/jvm/java-25-openjdk-$$(dpkg --print-architecture)/lib
 
 # Once a day, asks Debian for the versions. Without an answer, the last list stays.
 build/checked/%: ami/packages
@@ -38,7 +38,7 @@ $C/kubernetes: $(PINS)/conda/kubernetes.txt
 
 # Hard links, not copies: the files are large, and nothing changes them.
 build/image: build/debian $(JAVA_JARS) $(JAVA_JARS:.jar=.classes) $C/kubernetes \
-		$C/bin/flanneld ami/image.mk
+		$C/conda-python $C/bin/flanneld ami/image.mk
 	$(begin)
 	cp --archive --link build/debian $@.new
 	mkdir -p $@.new$(VP)/components/{java,spark}
@@ -49,15 +49,20 @@ build/image: build/debian $(JAVA_JARS) $(JAVA_JARS:.jar=.classes) $C/kubernetes 
 		$(call archive-classes,$(JAVA_LIBRARIES) chroot $@.new \
 			java,$$stem.jar,$$stem.classes,$$stem.jsa); \
 	done
+	: "Debian's Python is older. This one is copied, because the steps below write to it."
+	cp --archive $C/conda-python $@.new$(VP)/components/python
+	rm -rf $@.new$(VP)/components/python/{bin/pip*,include,lib/python*/site-packages/pip*}
+	ln -s $(VP)/components/python/bin/python{3,$(PYTHON_VERSION)} $@.new/usr/local/bin/
 	chroot $@.new python3 -m venv --without-pip $(VP)/components/spark
 	$(call python,$@.new$(VP)/components/spark)
-	chroot $@.new python3 -W ignore -m compileall -q $(VP)/components/spark/packages
+	chroot $@.new python3 -W ignore -m compileall -q \
+		$(VP)/components/{spark/packages,python/lib/python$(PYTHON_VERSION)}
 	chmod --recursive go=u-w $@.new$(VP)
 	ln $C/kubernetes/bin/kube{-apiserver,-controller-manager,-proxy,-scheduler,ctl,let} \
 		$C/bin/flanneld $@.new/usr/local/bin/
 	: "Debian's containerd brings an older runc. This directory is earlier in PATH."
 	ln $C/kubernetes/bin/runc $@.new/usr/local/sbin/
-	cat build/debian-versions $(PINS)/conda/kubernetes.txt $(PINS)/go/*.pin \
+	cat build/debian-versions $(PINS)/conda/{kubernetes,python}.txt $(PINS)/go/*.pin \
 		>$@.new$(VP)/versions
 	: "Each machine writes its own at its first boot."
 	cd $@.new/etc && rm -f hostname machine-id resolv.conf && touch machine-id resolv.conf

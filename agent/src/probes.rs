@@ -111,7 +111,7 @@ impl Probe {
             };
             (Question::Tcp { port: tcp.port, send, hang_up: tcp.hang_up }, &tcp.expect)
         } else if let Some(http) = &probe.http {
-            let client = reqwest::Client::builder()
+            let client = vp_pki::http::client_builder()
                 .no_proxy()
                 .local_address(address)
                 .timeout(timeout)

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use minijinja::value::Value;
+use minijinja::syntax::SyntaxConfig;
+use minijinja::value::{Serde, Value};
 use minijinja::{Environment, ErrorKind, UndefinedBehavior, context};
 use serde::Serialize;
 use vp_common::role::Role;
@@ -96,9 +97,11 @@ fn environment() -> Environment<'static> {
     let mut environment = Environment::new();
     environment.set_undefined_behavior(UndefinedBehavior::Strict);
     environment.set_auto_escape_callback(|_| minijinja::AutoEscape::None);
-    environment.set_keep_trailing_newline(true);
-    environment.set_trim_blocks(true);
-    environment.set_lstrip_blocks(true);
+
+    let mut syntax = SyntaxConfig::builder();
+    syntax.keep_trailing_newline(true).trim_blocks(true).lstrip_blocks(true);
+    environment.set_syntax(syntax.build().expect("the default delimiters are valid"));
+
     // This stops endless recursion, and is more than any configuration needs.
     environment.set_recursion_limit(50);
     environment
@@ -137,6 +140,8 @@ impl Renderer {
         // At its preferred address a class-data archive is shared and read on demand. At a random
         // one each JVM rewrites it, which costs about 100 MB of memory for Spark's.
         java_flags += " -XX:+UnlockDiagnosticVMOptions -XX:ArchiveRelocationMode=0";
+        // Without these, Java warns at each start about the native code and `Unsafe` of libraries.
+        java_flags += " --enable-native-access=ALL-UNNAMED --sun-misc-unsafe-memory-access=allow";
         // This flag turns DNS off, which a machine needs for S3.
         if !context.is_system_hosts_file {
             java_flags += &format!(" \"-Djdk.net.hosts.file={}\"", context.hosts_file.display());
@@ -151,7 +156,7 @@ impl Renderer {
                 let context = context.clone();
                 move |role: &str, index: u32| pod(&context, role, index)
             }),
-            ..Value::from_serialize(context)
+            ..Value::from(Serde(context))
         };
         Self { environment: environment(), values }
     }
@@ -223,9 +228,9 @@ fn pod(context: &Context, role: &str, index: u32) -> Result<Value, minijinja::Er
         command => rendered.command,
         environment => rendered.environment,
         files => rendered.files,
-        ports => definition.ports,
-        probe => definition.probe,
-        liveness => definition.liveness,
+        ports => Serde(&definition.ports),
+        probe => Serde(&definition.probe),
+        liveness => Serde(&definition.liveness),
     })
 }
 

@@ -51,7 +51,7 @@ fn an_invalid_spec_ends_with_1_and_one_line_that_says_what_is_wrong() {
         (
             "{pref: 3}",
             "{perf: 3}",
-            "line 3, column 11: unknown field `perf`, expected one of min, pref, max",
+            "line 3, column 11: unknown field `perf`, expected one of `min`, `pref`, `max`",
         ),
         ("volume_wait_ms", "volume_wait", "line 4, column 1: unknown field `volume_wait`"),
         ("60000", "[", "line "),

@@ -6,6 +6,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use digest_io::IoWrapper;
 use futures::{StreamExt, TryStreamExt, stream};
 use sha2::{Digest, Sha256};
 use vp_aws::snapshots::BLOCK_BYTES;
@@ -77,14 +78,14 @@ fn read_number(path: &Path) -> Result<u32, DeployError> {
 
 /// Returns the first 20 hex digits of the SHA-256 of the concatenated files.
 fn hash_files(directory: &Path, names: &[&str]) -> Result<String, DeployError> {
-    let mut hasher = Sha256::new();
+    let mut hasher = IoWrapper(Sha256::new());
     for name in names {
         let path = directory.join(name);
         File::open(&path)
             .and_then(|mut file| io::copy(&mut file, &mut hasher))
             .map_err(|error| DeployError::unusable(path.display().to_string(), &error))?;
     }
-    Ok(hex::encode(&hasher.finalize()[..10]))
+    Ok(hex::encode(&hasher.0.finalize()[..10]))
 }
 
 impl Deployment {

@@ -9,9 +9,7 @@ import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import NamedTuple, TypeVar
-
-T = TypeVar("T")
+from typing import NamedTuple
 
 HERE = Path(__file__).resolve().parents[2]
 COMPONENTS = Path(os.environ.get("VP_COMPONENTS") or HERE / "build/components")
@@ -56,7 +54,7 @@ def interpolate_bytes(points: list[tuple[int, float]], score: float) -> float:
     return math.exp(line.intercept + line.slope * score)
 
 
-def until(what: str, find: Callable[[], T], limit_s: float, every_s: float = 0.1) -> T:
+def until[T](what: str, find: Callable[[], T], limit_s: float, every_s: float = 0.1) -> T:
     """Returns the first result of `find` that is true."""
     deadline = time.monotonic() + limit_s
     while not (found := find()):

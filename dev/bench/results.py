@@ -48,11 +48,11 @@ class Results:
     benchmarks: dict[str, list[dict[str, Any]]]
 
     @staticmethod
-    def load(path: Path) -> "Results":
+    def load(path: Path) -> Results:
         return Results(**json.loads(path.read_text()))
 
     @staticmethod
-    def resume() -> "Results":
+    def resume() -> Results:
         """Returns the results that this code already has on this computer."""
         new = Results(find_commit(), describe_computer(), str(datetime.date.today()), {})
         # Uncommitted code may have changed since the last run.

@@ -1,4 +1,4 @@
-# Rules for what the image does not contain: toolchains, test tools, the emulator's servers and
+# Rules for what the image does not contain: build and test tools, the emulator's servers and
 # sample clips. They use the functions of ami/components.mk.
 
 TOOL_PINS := dev/setup/tools
@@ -21,9 +21,6 @@ build/toolchains/micromamba: $(TOOL_PINS)/rattler/requirements.txt \
 # This file records that conda-forge has answered, so later builds also work offline.
 build/conda-forge: $(TOOL_PINS)/conda/micromamba.txt
 	$(begin); timeout --foreground 120 $(conda) --dry-run; touch $@
-
-build/toolchains/rust build/toolchains/go: build/toolchains/%: $(TOOL_PINS)/conda/%.txt
-	$(begin); $(conda); $(finish)
 
 build/tools: $(TOOL_PINS)/conda/tools.txt
 	$(begin); $(conda); $(finish)

@@ -92,7 +92,7 @@ def count_tests(suite: Suite) -> Counts | None:
 
     try:
         cases = ElementTree.parse(suite.report).iter("testcase")
-    except (OSError, ElementTree.ParseError):
+    except OSError, ElementTree.ParseError:
         return Counts()
     return add_counts([count_junit_case(case) for case in cases])
 

@@ -11,7 +11,7 @@ HAS_IMAGE := $(and $(PRIVILEGED),$(CONDA),$(wildcard build/image))
 # ---- Tiers
 
 RUNNER := python3 dev/suites/run.py
-# This step reports a wrong name before the build, but after the set-up has installed Python.
+# This step reports a wrong name before the build.
 CHECK_SUITES = $(if $(SUITES),'Checking the names of the suites' '$(RUNNER) --list $@ $(SUITES)')
 TEST_TOOLS := nextest build/python-tests web/node_modules
 TEST_STEPS = $(call step,Downloading test tools,$(TEST_TOOLS)) \
@@ -77,15 +77,14 @@ build/players: web/tests/players/package-lock.json | $C/node
 
 # The image's Python has no pip, so a test cannot do this there.
 .PHONY: function-packages
-IMAGE_PYTHON = $(subst python,,$(shell readlink build/image/usr/bin/python3))
 speech-model:
-	python3 pipeline/python/archives/pack.py captions openai/whisper-tiny $(IMAGE_PYTHON)
+	python3 pipeline/python/archives/pack.py captions openai/whisper-tiny
 # The directory `examples` itself stands for a function without requirements.
 # No test runs `examples/detect`, so only its users download its packages.
 e2e test-all bench: export TESTED_FUNCTIONS := examples/blur examples/cuts tests/functions/plot
 function-packages:
 	for function in examples $(TESTED_FUNCTIONS); do \
-		python3 pipeline/python/archives/pack.py packages $$function $(IMAGE_PYTHON) || exit; done
+		python3 pipeline/python/archives/pack.py packages $$function || exit; done
 
 # No suite runs beside the compiler, which would make it miss its deadlines.
 test-binaries:

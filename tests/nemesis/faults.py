@@ -11,7 +11,6 @@ from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import partial
 from random import Random
 from signal import SIGKILL, SIGSEGV, SIGSTOP, Signals
-from typing import TypeVar
 from urllib.error import HTTPError
 
 from common import note
@@ -30,7 +29,6 @@ from processes import (
 )
 from target import REQUEST_LIMIT_S, Condition, Instance, Slot, Target, wait_until
 
-T = TypeVar("T")
 Fault = Callable[[Target, Random], AbstractContextManager[Condition]]
 
 # A fault has missed if no matching process has appeared within this time.
@@ -61,7 +59,7 @@ def once_struck(victims: list[Process], condition: Condition) -> Condition:
 # Victims
 
 
-def pick(dice: Random, candidates: list[T]) -> T:
+def pick[T](dice: Random, candidates: list[T]) -> T:
     if not candidates:
         raise Missed
     return dice.choice(candidates)

@@ -41,7 +41,7 @@ class Process:
     start_time: str
 
     @staticmethod
-    def from_pid(pid: int) -> "Process":
+    def from_pid(pid: int) -> Process:
         return Process(pid, _read_stat(pid, START_TIME))
 
     @property
@@ -66,14 +66,14 @@ class Process:
                 return variable.removeprefix(f"{name}=")
         return None
 
-    def walk_up(self) -> Iterator["Process"]:
+    def walk_up(self) -> Iterator[Process]:
         """Yields this process, and then its ancestors."""
         pid = self.pid
         while pid > 1:
             yield self.from_pid(pid)
             pid = int(_read_stat(pid, PARENT) or 0)
 
-    def list_tree(self) -> list["Process"]:
+    def list_tree(self) -> list[Process]:
         return [process for process in list_processes() if self in process.walk_up()]
 
     def send(self, signal: Signals) -> None:

@@ -24,6 +24,7 @@ done
 # Only its Debian packages can then make the image out of date.
 WITHOUT_COMPONENTS = [
     "JAVA_JARS=",
+    "--old-file=build/components/conda-python",
     "--old-file=build/components/kubernetes",
     "--old-file=build/components/bin/flanneld",
 ]

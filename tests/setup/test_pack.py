@@ -13,13 +13,12 @@ from pathlib import Path
 import pytest
 
 SCRIPT = Path(__file__).resolve().parents[2] / "pipeline/python/archives/pack.py"
-# No machine that runs this test has this version.
-WORKERS_PYTHON = "3.40"
-WHEEL_TAG = "cp340-cp340-manylinux_2_28_x86_64"
+PYTHON_TAG = f"cp{sys.version_info.major}{sys.version_info.minor}"
+WHEEL_TAG = f"{PYTHON_TAG}-{PYTHON_TAG}-manylinux_2_28_x86_64"
 WRONG_HASH = "--hash=sha256:" + "0" * 64
 
 
-def write_wheel(name: str, metadata: str, size_mb: int = 0) -> None:
+def write_wheel(name: str, metadata: str = "", size_mb: int = 0) -> None:
     files = {
         "METADATA": f"Metadata-Version: 2.1\nName: {name}\nVersion: 1\n{metadata}\n",
         "WHEEL": f"Wheel-Version: 1.0\nTag: {WHEEL_TAG}\n",
@@ -40,7 +39,7 @@ def work_in_empty_directory(tmp_path, monkeypatch):
     # This has the pinned pip, which the script would otherwise download.
     monkeypatch.setenv("PYTHONPATH", sysconfig.get_path("purelib"))
     write_wheel("numpy", "Requires-Dist: small_helper")
-    write_wheel("small_helper", f"Requires-Python: >={WORKERS_PYTHON}")
+    write_wheel("small_helper")
     Path("function").mkdir()
 
 
@@ -81,7 +80,7 @@ def index(work_in_empty_directory, monkeypatch):
 
 def pack(requirements: str, cache: str = "cache") -> subprocess.CompletedProcess[str]:
     Path("function/requirements.txt").write_text(requirements)
-    command = [sys.executable, SCRIPT, "function", "function", "files.tar", WORKERS_PYTHON]
+    command = [sys.executable, SCRIPT, "function", "function", "files.tar"]
     environment = os.environ | {"XDG_CACHE_HOME": str(Path(cache).resolve())}
     return subprocess.run(command, env=environment, capture_output=True, text=True)
 
@@ -115,7 +114,6 @@ def test_archives_are_reproducible_and_an_edit_fetches_nothing():
         ("--index-url http://127.0.0.1/ --no-binary numpy", "NAME==VERSION"),
         ("numpy==1; os_name == 'posix' --no-binary numpy", "NAME==VERSION"),
         ("-e .", "NAME==VERSION"),
-        ("numpy==1; python_version < '3.12'", "remove the condition"),
         ("numpy==1", "Add to requirements.txt:\nsmall_helper==1"),
     ],
 )
@@ -128,7 +126,7 @@ def test_what_is_not_pinned_is_refused(requirements, advice):
 @pytest.mark.parametrize("hashes", ["", WRONG_HASH], ids=["plain", "hashed"])
 def test_missing_pins_and_a_large_download_are_reported_before_downloading(index, hashes):
     write_wheel("torch", "Requires-Dist: nvidia-cublas", size_mb=10)
-    write_wheel("nvidia_cublas", "", size_mb=200)
+    write_wheel("nvidia_cublas", size_mb=200)
 
     result = pack("".join(f"{name}==1 {hashes}\n" for name in ["numpy", "small_helper", "torch"]))
     # pytest keeps its temporary directories, and this file is large.

@@ -27,8 +27,9 @@ class Computer:
             perl="true",
             unshare="true",
             cargo="echo cargo 1.100.0",
-            go="echo go version go1.26.3",
-            javac="echo javac 21",
+            go="echo go version go1.27.0",
+            javac="echo javac 25",
+            mvn="echo Apache Maven 3.10.0",
             micromamba="echo 2.9.0",
             make='echo "$1"; mkdir -p "$1"',
         )
@@ -136,23 +137,17 @@ def test_compilers_fit_into_the_memory(
 
 
 @pytest.mark.parametrize(
-    ("binaries", "installed"),
-    [
-        ({}, []),
-        ({"cargo": "echo cargo 1.63.0"}, ["rust"]),
-        ({"cargo": "echo toolchain 1.95.0 is not installed; false"}, ["rust"]),
-        ({"go": "echo go version go1.19.8", "micromamba": "exit 127"}, ["micromamba", "go"]),
-    ],
+    ("binaries", "is_installed"), [({}, False), ({"micromamba": "echo 1.5.8"}, True)]
 )
-def test_only_missing_and_old_toolchains_are_installed(
-    computer: Computer, binaries: dict[str, str], installed: list[str]
+def test_only_a_missing_or_old_micromamba_is_installed(
+    computer: Computer, binaries: dict[str, str], is_installed: bool
 ):
     computer.set_binaries(**binaries)
 
     result = computer.run("dev/setup/toolchains", "region")
 
     assert result.returncode == 0
-    assert re.findall(r"build/toolchains/(\w+)", result.stdout) == installed
+    assert ("build/toolchains/micromamba" in result.stdout) == is_installed
 
 
 def offer_packages(computer: Computer, version: str) -> None:
@@ -167,42 +162,50 @@ def offer_packages(computer: Computer, version: str) -> None:
 def hide_real_binaries(computer: Computer, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ["bash", "dirname", "env", "fold", "grep", "sort", "touch", "true"]:
         (computer.directory / "usr/bin" / name).symlink_to(f"/usr/bin/{name}")
+    computer.set_binaries(python3="echo Python 3.15.0")
     monkeypatch.setenv("PATH", "/nonexistent")
 
 
 @pytest.mark.parametrize(
-    ("purpose", "binaries", "too_old", "sufficient", "needed"),
+    ("binaries", "needed"),
     [
-        ("region", {"python3": "echo Python 3.10.12"}, "3.10.6-1~22.04", "3.11.2-1", "Python 3.11"),
-        ("region", {"javac": "echo javac 11.0.24"}, "2:1.11-72build2", "2:1.17-74", "JDK 17"),
-        ("transcode", {}, "7:4.4.2-0ubuntu0.22.04.1", "7:5.1.6-0+deb12u1", "ffmpeg 5.1"),
+        ({"cargo": "echo cargo 1.99.0"}, ["Rust 1.100"]),
+        ({"cargo": "echo toolchain 1.100.1 is not installed; false"}, ["Rust 1.100"]),
+        ({"python3": "echo Python 3.13.5"}, ["Python 3.14"]),
+        ({"mvn": "echo Apache Maven 3.9.16"}, ["Maven 3.10"]),
+        ({"go": "exit 127", "javac": "echo javac 21.0.9"}, ["Go 1.27", "JDK 25"]),
     ],
 )
-def test_nothing_is_installed_if_a_package_would_be_too_old(
-    computer: Computer,
-    monkeypatch: pytest.MonkeyPatch,
-    purpose: str,
-    binaries: dict[str, str],
-    too_old: str,
-    sufficient: str,
-    needed: str,
+def test_all_missing_toolchains_are_named_before_anything_is_installed(
+    computer: Computer, monkeypatch: pytest.MonkeyPatch, binaries: dict[str, str], needed: list[str]
 ):
     hide_real_binaries(computer, monkeypatch)
-    computer.set_binaries(python3="echo Python 3.13.5")
-    if purpose == "region":
-        computer.set_binaries(ffmpeg="echo ffmpeg version 7.1")
+    offer_packages(computer, "100")
     computer.set_binaries(**binaries)
-    offer_packages(computer, too_old)
+
+    result = computer.run("dev/setup/prerequisites", "region")
+
+    assert result.returncode == 1
+    assert re.findall(r"[A-Z]\w+ \d[\d.]*\d", result.stderr) == needed
+    assert ".devcontainer" in result.stderr
+    assert not (computer.directory / "installed").exists()
+
+
+def test_nothing_is_installed_if_ffmpeg_would_be_too_old(
+    computer: Computer, monkeypatch: pytest.MonkeyPatch
+):
+    hide_real_binaries(computer, monkeypatch)
+    offer_packages(computer, "7:4.4.2-0ubuntu0.22.04.1")
 
     # The second run has apt's lists, so it can already stop before it asks for a password.
     for options in [[], ["--ask"]]:
-        result = computer.run("dev/setup/prerequisites", *options, purpose)
+        result = computer.run("dev/setup/prerequisites", *options, "transcode")
         assert result.returncode == 1
-        assert needed in result.stderr and ".devcontainer" in result.stderr
+        assert "ffmpeg 5.1" in result.stderr and ".devcontainer" in result.stderr
         assert not (computer.directory / "installed").exists()
 
-    offer_packages(computer, sufficient)
-    assert computer.run("dev/setup/prerequisites", purpose).returncode == 0
+    offer_packages(computer, "7:5.1.6-0+deb12u1")
+    assert computer.run("dev/setup/prerequisites", "transcode").returncode == 0
     assert (computer.directory / "installed").exists()
 
 
@@ -290,30 +293,26 @@ def test_nothing_that_is_deployed_sets_the_opt_in():
     assert search.returncode == 1
 
 
-def test_without_conda_forge_the_installed_toolchains_are_enough(computer: Computer):
-    computer.set_binaries(make="false")
+def test_without_conda_forge_only_machines_are_refused(computer: Computer):
+    computer.set_binaries(make='[ "$1" != build/conda-forge ]')
     result = computer.run("dev/setup/toolchains", "region")
     assert result.returncode == 0
     assert result.stdout == "apt:npm\n"
 
-    computer.set_binaries(cargo="exit 127")
-    result = computer.run("dev/setup/toolchains", "region")
+    result = computer.run("dev/setup/toolchains", "region", "kubernetes")
     assert result.returncode == 1
-    assert "Rust 1.95" in result.stderr
+    assert "conda-forge" in result.stderr
 
 
-def test_transcoding_needs_little_memory_and_no_toolchain_but_rust(computer: Computer):
+def test_transcoding_needs_little_memory_and_only_rust_and_python(computer: Computer):
     computer.set_memory(2)
-    computer.set_binaries(go="exit 127", javac="exit 127", micromamba="exit 127")
+    computer.set_binaries(go="exit 127", javac="exit 127", mvn="exit 127", micromamba="exit 127")
     assert computer.run("dev/setup/host", "check-platform").returncode == 0
+    assert computer.run("dev/setup/prerequisites", "--ask", "transcode").returncode == 0
 
     result = computer.run("dev/setup/toolchains", "transcode")
     assert result.returncode == 0
     assert result.stdout == ""
-
-    computer.set_binaries(cargo="exit 127")
-    result = computer.run("dev/setup/toolchains", "transcode")
-    assert re.findall(r"build/toolchains/(\w+)", result.stdout) == ["micromamba", "rust"]
 
 
 def test_steps_show_only_the_end_of_the_output_of_a_failure(computer: Computer):

@@ -19,10 +19,13 @@ BINARY = "target/debug/caller"
 SDK_SOURCES = {
     "lib": (
         "pub mod client;\nmod error_meta;\nmod lens;\npub mod operation;\nmod protocol_serde;\n"
-        "pub mod types;\npub mod waiters;\n"
+        "mod schema_serde;\nmod type_registry;\npub mod types;\npub mod waiters;\n"
         "fn connect(client: client::Client) {\n    client.log_in();\n}\n"
     ),
-    "client": "pub struct Client;\nmod get_cat;\nmod get_dog;\nmod log_in;\n",
+    "client": (
+        "pub struct Client;\nmod get_cat;\nmod get_dog;\nmod log_in;\n"
+        "impl Client {\n    pub fn registry() { crate::type_registry::list() }\n}\n"
+    ),
     "operation": "pub mod get_cat;\n/// Gets a dog.\npub mod get_dog;\npub mod log_in;\n",
     "operation/get_cat": (
         "// Unlike crate::operation::get_dog, it needs no lens.\n"
@@ -31,7 +34,11 @@ SDK_SOURCES = {
     "operation/get_dog": "pub fn send() { crate::lens::read_dog(); }\n",
     "operation/log_in": "pub fn send() {}\n",
     "protocol_serde": "pub(crate) mod shape_cat;\n",
-    "protocol_serde/shape_cat": "pub fn parse() -> crate::types::Cat { panic!() }\n",
+    "protocol_serde/shape_cat": "pub fn parse() { crate::types::Cat::deserialize() }\n",
+    "schema_serde": "pub(crate) mod shape_cat;\npub(crate) mod shape_dog;\n",
+    "schema_serde/shape_cat": "impl crate::types::Cat { pub fn deserialize() { panic!() } }\n",
+    "schema_serde/shape_dog": "impl crate::types::Dog { pub fn deserialize() {} }\n",
+    "type_registry": "pub fn list() { crate::types::Dog::deserialize() }\n",
     "lens": "pub(crate) fn read_dog(\n) -> crate::types::Dog {\n    panic!()\n}\n",
     "error_meta": "fn convert() {\n    crate::operation::get_dog::send();\n}\n",
     "types": (

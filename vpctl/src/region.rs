@@ -19,8 +19,6 @@ pub struct LocalRegion {
     pub buckets: Buckets,
     pub first_user: String,
     pub kubernetes_address: Option<String>,
-    /// Whether instances boot the machine image. Otherwise they are groups of processes.
-    pub has_machines: bool,
 }
 
 /// An instance of a local region.

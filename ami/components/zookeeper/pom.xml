@@ -7,7 +7,7 @@
   <artifactId>zookeeper-class-path</artifactId>
   <version>1</version>
   <packaging>pom</packaging>
-  <!-- These patch releases are newer than those that ZooKeeper names. -->
+  <!-- These releases are newer than those that ZooKeeper names. -->
   <dependencyManagement>
     <dependencies>
       <dependency>
@@ -28,7 +28,7 @@
     <dependency>
       <groupId>org.apache.zookeeper</groupId>
       <artifactId>zookeeper</artifactId>
-      <version>3.9.7</version>
+      <version>3.10.0</version>
       <exclusions>
         <!-- Native TLS for other systems, 8 MB; quorum TLS works with the JVM's own. -->
         <exclusion>
@@ -50,7 +50,7 @@
     <dependency>
       <groupId>io.dropwizard.metrics</groupId>
       <artifactId>metrics-core</artifactId>
-      <version>4.1.36</version>
+      <version>4.2.40</version>
     </dependency>
   </dependencies>
 </project>

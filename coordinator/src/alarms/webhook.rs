@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use reqwest::{Certificate, Client, Url, redirect::Policy};
+use reqwest::{Client, Url, redirect::Policy};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -51,7 +51,7 @@ impl Webhook {
     /// Reads the URL ahead of time, so that an outage of AWS can be reported too. Each read costs
     /// money, so a follower asks a tenth as often.
     pub async fn keep_url_fresh(&self, leader: &Leader) {
-        for round in 0_u64.. {
+        for round in 0..=u64::MAX {
             if (leader.leads() || round.is_multiple_of(10))
                 && let Err(error) = self.refresh_url().await
             {
@@ -102,13 +102,8 @@ async fn post(url: Url, message: &Message<'_>) -> anyhow::Result<()> {
 
 fn build_client() -> reqwest::Result<Client> {
     // A redirect would turn the POST into a GET, whose success means nothing.
-    let mut builder = Client::builder().no_proxy().redirect(Policy::none()).timeout(TIMEOUT);
-    for root in rustls_native_certs::load_native_certs().certs {
-        if rustls::RootCertStore::empty().add(root.clone()).is_ok() {
-            builder = builder.add_root_certificate(Certificate::from_der(&root)?);
-        }
-    }
-    builder.build()
+    let builder = vp_pki::http::client_builder().redirect(Policy::none());
+    builder.tls_certs_only(vp_pki::http::load_roots()).no_proxy().timeout(TIMEOUT).build()
 }
 
 #[cfg(test)]

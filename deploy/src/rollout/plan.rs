@@ -194,7 +194,8 @@ fn check_prices(settings: &StackSettings) -> Option<String> {
 /// emulated, so the real service is not asked.
 async fn find_own_address(endpoint: Option<&str>) -> Result<String, DeployError> {
     let request = async {
-        let client = reqwest::Client::builder().timeout(Duration::from_secs(10)).build().ok()?;
+        let client =
+            vp_pki::http::client_builder().timeout(Duration::from_secs(10)).build().ok()?;
         let response = client.get(CHECK_IP).send().await.ok()?.text().await.ok()?;
         response.trim().parse::<Ipv4Addr>().ok()
     };

@@ -116,7 +116,7 @@ pub async fn run(state: &Path) -> anyhow::Result<()> {
 
 fn client_builder() -> reqwest::ClientBuilder {
     let no_redirects = reqwest::redirect::Policy::none();
-    reqwest::Client::builder()
+    vp_pki::http::client_builder()
         .no_proxy()
         .redirect(no_redirects)
         .connect_timeout(CONNECT)

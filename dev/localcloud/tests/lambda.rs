@@ -242,7 +242,7 @@ impl Drop for Fixture {
 
 /// The Lambda crashes on an event that names no outcome.
 async fn check_direct_invocations() {
-    let client = reqwest::Client::builder().no_proxy().build().unwrap();
+    let client = vp_pki::http::client_builder().no_proxy().build().unwrap();
     let url = format!("http://{}:9001/direct/invocations", host());
     for (event, is_error, text) in [
         (json!({}), true, "process ended"),

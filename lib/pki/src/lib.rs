@@ -21,6 +21,7 @@ pub mod authority;
 pub mod certificate;
 pub mod credentials;
 pub mod dial;
+pub mod http;
 pub mod listener;
 pub mod name;
 pub mod proof;

@@ -11,7 +11,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 from unittest.mock import Mock, patch
 
 from fakes import FINISHED, JOB, InstantPool, build_success, make_batch
@@ -21,8 +21,6 @@ from vpdriver.control import feeder
 from vpdriver.control.event_loop import REQUEST_THREADS
 from vpdriver.jobs.job import Attempt
 from vpdriver.storage import keys
-
-T = TypeVar("T")
 
 # This is REFRESH_EVERY_S of main.py.
 STEP_EVERY_S = 0.25
@@ -177,7 +175,7 @@ class TimedSimulation(LiveSimulation):
         """The new jobs open only when the entire step has ended."""
         saved_s = 0.0
 
-        def map_items(request: Callable[[int], T], numbers: Iterable[int]) -> list[T]:
+        def map_items[T](request: Callable[[int], T], numbers: Iterable[int]) -> list[T]:
             nonlocal saved_s
             threads_s = [0.0] * FEEDER_THREADS
             answers = []

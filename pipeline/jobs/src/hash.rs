@@ -7,6 +7,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use digest_io::IoWrapper;
 use sha2::{Digest, Sha256};
 
 /// Computes the SHA-256 of `bytes`.
@@ -39,9 +40,9 @@ pub fn digest_file(path: &Path, part_bytes: Option<u64>) -> io::Result<String> {
 }
 
 fn digest_reader(mut reader: impl Read) -> io::Result<String> {
-    let mut hasher = Sha256::new();
+    let mut hasher = IoWrapper(Sha256::new());
     io::copy(&mut reader, &mut hasher)?;
-    Ok(hex::encode(hasher.finalize()))
+    Ok(hex::encode(hasher.0.finalize()))
 }
 
 /// Checks that `text` has the form of a [`digest`].

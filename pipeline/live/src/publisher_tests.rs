@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use minijinja::value::Serde;
 use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -60,7 +61,8 @@ impl Ingest {
         let role: Role = vp_common::parse_yaml(&yaml.unwrap()).unwrap();
         let variables = json!({"node": {"address": fixture.ip}, "ports": role.ports});
         let render = |name: &str| {
-            Ok(minijinja::Environment::new().render_str(&role.environment[name], &variables)?)
+            Ok(minijinja::Environment::new()
+                .render_str(&role.environment[name], Serde(&variables))?)
         };
         let addresses = Addresses::read(render).unwrap();
 

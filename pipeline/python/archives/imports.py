@@ -27,7 +27,7 @@ def list_imports(source: bytes, is_main: bool) -> Iterator[tuple[ast.stmt, int, 
     """Yields each unconditional import with its number of leading dots and a dotted name."""
     try:
         statements = ast.parse(source).body
-    except (SyntaxError, ValueError):
+    except SyntaxError, ValueError:
         # The workers may have a newer Python.
         return
 
@@ -75,7 +75,7 @@ def is_module(path: Path) -> bool:
 
 
 def is_standard(module: str) -> bool:
-    """The workers' Python may be newer, but up to 3.13 it has added only private modules."""
+    """Names such as `__main__` are in no list, and no package may be called so."""
     return module in sys.stdlib_module_names or module.startswith("_")
 
 

@@ -1,11 +1,11 @@
 """Makes the two archives with which a worker runs Python, and prints their paths: that of the
 packages, then that of the files.
 
-    pack.py captions MODEL [PYTHON]             MODEL is a directory, or a name on Hugging Face
-    pack.py function DIRECTORY TAR [PYTHON]     writes the function's files to TAR
-    pack.py packages DIRECTORY [PYTHON]         makes only the archive of a function's packages
+    pack.py captions MODEL            MODEL is a directory, or a name on Hugging Face
+    pack.py function DIRECTORY TAR    writes the function's files to TAR
+    pack.py packages DIRECTORY        makes only the archive of a function's packages
 
-PYTHON is the version that the workers have, by default that of this machine's /usr/bin/python3.
+Run it with the workers' version of Python, because it takes the packages for its own.
 Packages and speech models are packed once, and kept in the user's cache. Archives are reproducible,
 because their hashes decide whether a batch processes its videos again.
 """
@@ -34,8 +34,7 @@ CAPTIONS = Path(__file__).resolve().parents[1] / "captions"
 SPEECH_REQUIREMENTS = CAPTIONS / "requirements.txt"
 CONVERTER = CAPTIONS / "convert_model.py"
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "vp/archives"
-OWN_PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
-SYSTEM_PYTHON = Path("/usr/bin/python3").resolve().name.removeprefix("python")
+PYTHON_VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
 
 # Without this list, the choice of wheels would depend on this machine. Debian 12 has glibc 2.36.
 PLATFORMS = [*(f"manylinux_2_{glibc}" for glibc in range(36, 4, -1)), "manylinux2014"]
@@ -45,7 +44,7 @@ PIN = re.compile(
     r"""(?P<marker> ?;[\w.'"<>=!~() ]+)?( --hash=sha256:[0-9a-f]{64})*"""
 )
 INDEX_OPTION = re.compile(r"--(extra-)?index-url[ =]https?://[^\s$\\]+")
-# The pip that comes with Debian 12's Python would download every wheel even in a dry run.
+# An older pip, which may come with Python, would download every wheel even in a dry run.
 # pipeline/driver/requirements-test.in must have the same version.
 PIP = "pip==26.3.1 --hash=sha256:5a08f47025d7d2502ca1434017098ba9ad26ab253cbfde8065aa4accc0d22afb"
 LARGE_FILES_BYTES = 100_000_000
@@ -119,9 +118,6 @@ def read_requirements(path: Path) -> list[str]:
     for line in lines:
         if not PIN.fullmatch(line) and not INDEX_OPTION.fullmatch(line):
             sys.exit(f"{path}: `{line}` is not pinned; write it as NAME==VERSION")
-        # pip would compare with the version that runs it, which the workers may not have.
-        if re.search(r";.*python_(full_)?version", line):
-            sys.exit(f"{path}: remove the condition on Python's version from `{line}`")
     return lines
 
 
@@ -135,15 +131,15 @@ def index_by_name(requirements: list[str]) -> dict[str, str]:
     return {normalize_name(pin["name"]): pin.string for pin in pins}
 
 
-def install(requirements: list[str], python: str, directory: Path) -> None:
+def install(requirements: list[str], directory: Path) -> None:
     """Takes wheels instead of source packages, whose build would run on the operator's machine."""
-    print(f"fetching packages for Python {python}", file=sys.stderr)
+    print(f"fetching packages for Python {PYTHON_VERSION}", file=sys.stderr)
     venv = directory.with_name("venv")
     # `-I` keeps Python from importing modules of the working directory.
     run(sys.executable, "-I", "-m", "venv", venv)
     run_pip(venv, [PIP])
 
-    options = ["--target", str(directory), "--python-version", python]
+    options = ["--target", str(directory)]
     options += [f"--platform={name}_{platform.machine()}" for name in PLATFORMS]
     wheels = resolve(venv, requirements, options)
     # This comes first, so that nobody pins all of CUDA only to learn that it is of no use.
@@ -217,18 +213,18 @@ def remove_scripts(directory: Path) -> None:
         record.write_bytes(b"".join(line for line in lines if not line.startswith(b"../")))
 
 
-def pack_requirements(requirements: list[str], python: str) -> Path:
-    name = f"packages-{python}-{digest(repr(sorted(requirements)))}"
-    return pack_once(name, lambda directory: install(requirements, python, directory))
+def pack_requirements(requirements: list[str]) -> Path:
+    name = f"packages-{PYTHON_VERSION}-{digest(repr(sorted(requirements)))}"
+    return pack_once(name, lambda directory: install(requirements, directory))
 
 
-def pack_captions(model: str, python: str = SYSTEM_PYTHON) -> list[Path]:
+def pack_captions(model: str) -> list[Path]:
     requirements = read_requirements(SPEECH_REQUIREMENTS)
 
     def convert(directory: Path) -> None:
         packages = directory.with_name("packages")
         packages.mkdir()
-        archive = pack_requirements(requirements, OWN_PYTHON)
+        archive = pack_requirements(requirements)
         run("tar", "--extract", "--file", archive, "--directory", packages)
         print(f"converting the model {model}", file=sys.stderr)
         run(sys.executable, "-B", CONVERTER, model, directory, PYTHONPATH=str(packages))
@@ -237,23 +233,23 @@ def pack_captions(model: str, python: str = SYSTEM_PYTHON) -> list[Path]:
     # A local model is identified by its files, and any other by its name.
     cache_key = digest(SPEECH_REQUIREMENTS, CONVERTER, *(files or [model]))
     model_archive = pack_once(f"model-{cache_key}", convert)
-    return [pack_requirements(requirements, python), model_archive]
+    return [pack_requirements(requirements), model_archive]
 
 
-def pack_packages(directory: str, python: str = SYSTEM_PYTHON) -> list[Path]:
+def pack_packages(directory: str) -> list[Path]:
     """Every function needs NumPy, so one that pins none gets that of speech-to-text."""
     path = Path(directory, "requirements.txt")
     requirements = read_requirements(path) if path.exists() else []
     pins = index_by_name(requirements)
     if "numpy" in pins:
-        return [pack_requirements(requirements, python)]
+        return [pack_requirements(requirements)]
 
     numpy = index_by_name(read_requirements(SPEECH_REQUIREMENTS))["numpy"]
     without_hashes = numpy.split()[0]
     # pip accepts hashes only if all packages have them.
     has_hashes = all("--hash" in line for line in pins.values())
     try:
-        return [pack_requirements([*requirements, numpy if has_hashes else without_hashes], python)]
+        return [pack_requirements([*requirements, numpy if has_hashes else without_hashes])]
     except SystemExit:
         print(f"(vp adds {without_hashes} unless {path} pins another version)", file=sys.stderr)
         raise
@@ -276,7 +272,7 @@ def add_files(tar: tarfile.TarFile, root: Path, directory: Path) -> None:
             add_files(tar, root, path)
 
 
-def pack_function(directory: str, archive: str, python: str = SYSTEM_PYTHON) -> list[Path]:
+def pack_function(directory: str, archive: str) -> list[Path]:
     """The files are not compressed, because models hardly shrink and each edit packs them anew."""
     with tarfile.open(archive, "w", dereference=True) as tar:
         add_files(tar, Path(directory), Path(directory))
@@ -288,7 +284,7 @@ def pack_function(directory: str, archive: str, python: str = SYSTEM_PYTHON) -> 
         advice = "every worker gets them, so keep only code and models there"
         print(f"{note}; {advice}", file=sys.stderr)
 
-    [packages] = pack_packages(directory, python)
+    [packages] = pack_packages(directory)
     require_imports(Path(directory), packages)
     return [packages, Path(archive)]
 

@@ -56,8 +56,8 @@ class Frame:
     pixels: np.ndarray = field(compare=False, repr=False)
     _ticks: int = field(repr=False)
     _task: int = field(repr=False)
-    before: list["Frame"] = field(default_factory=list, compare=False, repr=False)
-    after: list["Frame"] = field(default_factory=list, compare=False, repr=False)
+    before: list[Frame] = field(default_factory=list, compare=False, repr=False)
+    after: list[Frame] = field(default_factory=list, compare=False, repr=False)
 
     def _release(self) -> None:
         """Frees the memory, even if a cache still holds this frame."""

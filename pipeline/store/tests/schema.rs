@@ -260,8 +260,7 @@ fn generate_python_batch_records() -> String {
     let shared = collect_definitions::<DriverRecords>();
     definitions.retain(|name, _| !shared.contains_key(name));
 
-    let imports = "from __future__ import annotations\n\n\
-        from typing import NotRequired, TypedDict, final\n\n\
+    let imports = "from typing import NotRequired, TypedDict, final\n\n\
         from .records import JobId, JobWarning, Location, Upload";
     let mut code = generate_python_types(imports, definitions);
     code += &format!("\nITEMS_PER_PAGE = {}\n", batches::ITEMS_PER_PAGE);
@@ -270,8 +269,7 @@ fn generate_python_batch_records() -> String {
 }
 
 fn generate_python_records() -> String {
-    let imports = "from __future__ import annotations\n\n\
-        from typing import Literal, NotRequired, TypedDict, final";
+    let imports = "from typing import Literal, NotRequired, TypedDict, final";
     let mut code = generate_python_types(imports, collect_definitions::<DriverRecords>());
     code += "\nMAX_FAILURES: dict[TaskState, int] = {\n";
     for limit in RETRY_LIMITS {

@@ -7,7 +7,7 @@ use std::{io, process};
 
 use vp_sandbox::{Profile, ReadOnly};
 
-use crate::tools::PYTHON;
+use crate::python::find_python;
 
 /// Unpacked packages and files, which stay in the cache at least until this is dropped.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ impl Environment {
         script: &str,
     ) -> anyhow::Result<process::Command> {
         let mut python =
-            vp_sandbox::command_reading(PYTHON, Profile::Python, directory, &self.cache)?;
+            vp_sandbox::command_reading(find_python()?, Profile::Python, directory, &self.cache)?;
         python.env("PYTHONPATH", self.cache.path().join(&self.packages.sha256));
         python.env("OMP_NUM_THREADS", "1");
         // `-S` hides the system's packages, and `-B` keeps Python from writing compiled files.

@@ -5,7 +5,7 @@ use std::path::Path;
 use tokio::process::Command;
 use vp_media::model::function::Interface;
 
-use crate::tools::PYTHON;
+use crate::python::find_python;
 
 const SCRIPT: &str = include_str!("../../python/functions/describe.py");
 
@@ -31,12 +31,15 @@ pub fn derive_name(directory: &Path) -> std::io::Result<String> {
 /// Python or the file is missing, or the file has a syntax error, a wrong constant, or neither
 /// `rows` nor `transform`.
 pub async fn describe(directory: &Path) -> Result<Interface, InvalidFunction> {
-    let mut python = Command::new(PYTHON);
+    let executable = find_python().map_err(|error| InvalidFunction(error.to_string()))?;
+    let mut python = Command::new(executable);
     // `-I` keeps Python from importing the modules of the current directory.
     python.args(["-I", "-c", SCRIPT]).arg(directory.join("function.py"));
-    let output = python.kill_on_drop(true).output().await.map_err(|error| {
-        InvalidFunction(format!("cannot run {PYTHON} ({error}); install python3-venv"))
-    })?;
+    let output = python
+        .kill_on_drop(true)
+        .output()
+        .await
+        .map_err(|error| InvalidFunction(format!("cannot run {executable}: {error}")))?;
 
     serde_json::from_slice(&output.stdout)
         .map_err(|_| InvalidFunction(String::from_utf8_lossy(&output.stderr).trim().to_owned()))

@@ -27,6 +27,7 @@ pub mod live;
 pub mod local;
 pub mod planning;
 mod probe;
+mod python;
 mod runner;
 mod scratch;
 pub mod store;

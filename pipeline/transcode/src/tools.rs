@@ -26,8 +26,6 @@ const FFMPEG_OPTIONS: &[&str] =
     &["-nostdin", "-hide_banner", "-nostats", "-v", "level+info", "-y", "-progress", "pipe:1"];
 const FFPROBE_OPTIONS: &[&str] = &["-v", "level+error"];
 const SPEECH_TO_TEXT: &str = "Speech-to-text";
-/// Another Python in `PATH` may be a script, or be where the sandbox cannot read.
-pub const PYTHON: &str = "/usr/bin/python3";
 
 /// Decoding one frame can take long, but not this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(300);

@@ -6,7 +6,7 @@ import java.io.IOException;
 import java.io.InputStream;
 import java.net.InetAddress;
 import java.net.Proxy;
-import java.net.URL;
+import java.net.URI;
 import java.net.URLConnection;
 import java.nio.file.Path;
 import java.util.Optional;
@@ -31,8 +31,8 @@ public final class CheckedWorker {
     private CheckedWorker() {}
 
     public static void main(String[] arguments) throws IOException {
-        URL worker = new URL(System.getProperty("vp.check.worker"));
-        URL masters = new URL(System.getProperty("vp.check.masters"));
+        URI worker = URI.create(System.getProperty("vp.check.worker"));
+        URI masters = URI.create(System.getProperty("vp.check.masters"));
         Leaving.install();
         DiskCheck.install(Path.of(System.getProperty("java.io.tmpdir")));
         Thread check = new Thread(() -> exitOnDisagreement(worker, masters), "master-check");
@@ -41,7 +41,7 @@ public final class CheckedWorker {
         SparkInternals.runWorker(arguments);
     }
 
-    private static void exitOnDisagreement(URL worker, URL masters) {
+    private static void exitOnDisagreement(URI worker, URI masters) {
         int inARow = 0;
         while (true) {
             try {
@@ -63,7 +63,7 @@ public final class CheckedWorker {
     }
 
     /** Empty if a serving master agrees, or if none serves. */
-    private static Optional<String> askMasters(JsonNode own, URL masters) {
+    private static Optional<String> askMasters(JsonNode own, URI masters) {
         InetAddress[] addresses;
         try {
             addresses = InetAddress.getAllByName(masters.getHost());
@@ -100,10 +100,10 @@ public final class CheckedWorker {
     }
 
     /** The page from this host. Empty if it does not answer. */
-    private static Optional<JsonNode> read(URL page, String host) {
+    private static Optional<JsonNode> read(URI page, String host) {
         try {
-            URL url = new URL(page.getProtocol(), host, page.getPort(), page.getFile());
-            URLConnection connection = url.openConnection(Proxy.NO_PROXY);
+            URI uri = URI.create("http://%s:%d%s".formatted(host, page.getPort(), page.getPath()));
+            URLConnection connection = uri.toURL().openConnection(Proxy.NO_PROXY);
             connection.setConnectTimeout(TIMEOUT_MS);
             connection.setReadTimeout(TIMEOUT_MS);
             try (InputStream body = connection.getInputStream()) {

@@ -112,7 +112,7 @@ pub fn prepare_numpy() {
 }
 
 fn pack_archives(arguments: &[&str]) -> Vec<PathBuf> {
-    let mut python = Command::new("python3");
+    let mut python = Command::new("python3.14");
     python.arg(repository().join("pipeline/python/archives/pack.py")).args(arguments);
     let output = python.output().expect("Python is installed");
     assert!(output.status.success(), "pack.py: {}", String::from_utf8_lossy(&output.stderr));

@@ -15,6 +15,9 @@ use std::{
     time::Duration,
 };
 
+// Cargo.toml says why this crate depends on it.
+use proptest as _;
+
 pub mod alarms;
 pub mod api;
 pub mod barrier;

@@ -5,7 +5,7 @@ use vp_store::Store;
 use vp_store::recipes::captions;
 use vp_transcode::archives::pack_speech;
 
-use super::archives::{find_python_version, follow_uploads};
+use super::archives::follow_uploads;
 use crate::arguments::{CaptionsArguments, CaptionsCommand};
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
@@ -23,7 +23,7 @@ pub async fn run(context: &Context, screen: &Screen, arguments: CaptionsArgument
             show(screen, None)
         }
         CaptionsCommand::On { model } => {
-            let work = Box::pin(turn_on(context, store, screen, &model));
+            let work = Box::pin(turn_on(store, screen, &model));
             screen.run_interruptibly(work, "the setting has not changed").await
         }
     }
@@ -37,11 +37,11 @@ fn show(screen: &Screen, model: Option<&str>) -> Exit {
     view::show(screen, &json!({"is_on": model.is_some(), "model": model}), &text)
 }
 
-async fn turn_on(context: &Context, store: &Store, screen: &Screen, model: &str) -> Exit {
+async fn turn_on(store: &Store, screen: &Screen, model: &str) -> Exit {
     // This reveals a wrong cluster before anything is downloaded.
     captions::are_on(store).await?;
 
-    let archives = pack_speech(model, find_python_version(context)).await.map_err(|error| {
+    let archives = pack_speech(model).await.map_err(|error| {
         Failure::with_advice(error.to_string(), "`vpctl captions on --help` explains the model")
     })?;
     let record = archives.describe(model).map_err(Failure::file(&archives.model))?;

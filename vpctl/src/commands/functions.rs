@@ -11,7 +11,7 @@ use vp_store::{ClusterStore, Store};
 use vp_transcode::archives::{PackError, PackedFunction, pack_function};
 use vp_transcode::function::derive_name;
 
-use super::archives::{find_python_version, follow_uploads};
+use super::archives::follow_uploads;
 use super::recipes::abbreviate;
 use crate::arguments::{FunctionsArguments, FunctionsCommand};
 use crate::context::Context;
@@ -39,7 +39,7 @@ pub async fn run(context: &Context, screen: &Screen, arguments: FunctionsArgumen
             // This reveals a wrong cluster before anything is downloaded.
             ClusterStore::open(store)?.read_catalog().await?;
             let work = async {
-                let packed = pack(context, &directory).await?;
+                let packed = pack(&directory).await?;
                 add(store, screen, &name, &packed, replace).await
             };
             screen.run_interruptibly(Box::pin(work), "the same command finishes the work").await
@@ -88,8 +88,8 @@ fn choose_name(directory: &Path, name: Option<String>) -> Result<String, Failure
     Err(Failure::Usage(format!("function {name:?}: use --name with {FUNCTION_NAME_RULE}")))
 }
 
-async fn pack(context: &Context, directory: &Path) -> Result<PackedFunction, Failure> {
-    pack_function(directory, find_python_version(context)).await.map_err(|error| match error {
+async fn pack(directory: &Path) -> Result<PackedFunction, Failure> {
+    pack_function(directory).await.map_err(|error| match error {
         PackError::Invalid(error) => Failure::Usage(error.to_string()),
         error => Failure::with_advice(error.to_string(), "correct that, and repeat the command"),
     })

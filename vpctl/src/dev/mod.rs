@@ -35,7 +35,6 @@ pub fn find_region(flags: &ContextArguments) -> Result<LocalRegion, NoRegion> {
         buckets: record.names().buckets(),
         first_user: record.first_user.clone(),
         kubernetes_address: region.kubernetes_address(),
-        has_machines: record.machines,
     })
 }
 

@@ -70,7 +70,7 @@ class Region:
             assert time.monotonic() < deadline, f"{instance_id} is not {state}"
             time.sleep(0.1)
 
-    def group(self, size: int, zones: int = 3, prefix: int = 24, **settings) -> "Group":
+    def group(self, size: int, zones: int = 3, prefix: int = 24, **settings) -> Group:
         return Group(self, size, zones, prefix, settings)
 
 

@@ -61,7 +61,7 @@ pub struct Launcher {
 impl Launcher {
     /// For the control API at `endpoint`, e.g. `http://127.20.0.2:5000`.
     pub fn new(endpoint: &str) -> Self {
-        let client = reqwest::Client::builder()
+        let client = vp_pki::http::client_builder()
             .no_proxy()
             .timeout(Duration::from_secs(10))
             .build()

@@ -81,7 +81,6 @@ pub(super) fn machine(options: &UpOptions) -> Result<(), RegionError> {
     missing.extend(missing_components(options));
     if options.coordinators {
         missing.extend(missing_tool("curl", "curl", "make build"));
-        missing.extend(missing_tool("java", "openjdk-17-jre-headless", "make build"));
         missing.extend(missing_tool("ffmpeg", "ffmpeg", "make build"));
         missing.extend(missing_tool("ffprobe", "ffmpeg", "make build"));
     }
@@ -144,6 +143,7 @@ fn missing_components(options: &UpOptions) -> Vec<String> {
     let mut missing = Vec::new();
     let mut wanted = vec!["moto/bin/python".to_owned(), "bin/versitygw".to_owned()];
     if options.coordinators {
+        wanted.extend(["jdk/bin/java", "python/bin/python3"].map(str::to_owned));
         match roles::needs(&options.roles) {
             Ok(needs) => wanted.extend(needs.components),
             Err(error) => missing.push(format!(

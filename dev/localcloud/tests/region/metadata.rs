@@ -1,6 +1,6 @@
 //! The metadata service of an instance.
 
-use reqwest::{Client, RequestBuilder};
+use reqwest::RequestBuilder;
 use serde_json::Value;
 
 use crate::fixture::{Fixture, until};
@@ -16,7 +16,7 @@ async fn answer(request: RequestBuilder) -> (u16, String) {
 async fn metadata_needs_a_token_and_ends_with_its_instance() {
     let fixture = Fixture::up(1).await;
     let one = fixture.booted(1).await.remove(0);
-    let http = Client::builder().no_proxy().build().unwrap();
+    let http = vp_pki::http::client_builder().no_proxy().build().unwrap();
     let base = format!("http://{}:1338/latest", one.address);
     let get = async |path: &str, token: &str| {
         let request = http.get(format!("{base}/{path}"));

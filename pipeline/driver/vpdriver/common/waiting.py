@@ -4,17 +4,14 @@ import math
 import threading
 import time
 from collections.abc import Callable
-from typing import TypeVar
 
 from .errors import Interrupted
 from .log import log
 
-T = TypeVar("T")
-
 stopping = threading.Event()
 
 
-def retry(what: str, work: Callable[[], T]) -> T:
+def retry[T](what: str, work: Callable[[], T]) -> T:
     """Calls `work` until it does not raise Interrupted."""
     logged_at = -math.inf
     while not stopping.is_set():

@@ -14,13 +14,10 @@ import types
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
 from vpdriver.common.errors import Interrupted
 from vpdriver.common.log import log
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 # At 60 ms each, these make 1,000 requests a second, and 500 cores with clips need about 400.
 REQUEST_THREADS = 64
@@ -28,7 +25,7 @@ RETRY_AFTER_S = 0.5
 
 
 @types.coroutine
-def in_thread(
+def in_thread[**P, T](
     function: Callable[P, T], *arguments: P.args, **keywords: P.kwargs
 ) -> Generator[Callable[[], T], Future[T], T]:
     """Awaits a blocking call, which must not touch anything that the control loop changes."""

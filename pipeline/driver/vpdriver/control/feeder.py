@@ -15,7 +15,6 @@ import time
 import traceback
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
 
 from vpdriver.common import events
 from vpdriver.common.capacity import FEEDER_THREADS, MIN_WINDOW
@@ -37,8 +36,6 @@ from vpdriver.storage.batch_records import (
 )
 from vpdriver.storage.objects import Store, to_json
 from vpdriver.storage.records import JobResult, Upload
-
-T = TypeVar("T")
 
 STEP_EVERY_S = 2.0
 # The window has this many times the jobs that fill all cores, so that some are always planned.
@@ -77,7 +74,7 @@ def compute_job_id(batch_id: str, number: int) -> str:
     return hashlib.sha256(f"batch\0{batch_id}\0{number}".encode()).hexdigest()[:20]
 
 
-def map_items(request: Callable[[int], T], numbers: Iterable[int]) -> list[T]:
+def map_items[T](request: Callable[[int], T], numbers: Iterable[int]) -> list[T]:
     """Makes the requests for several items at once. None outlasts the call, even if one raises."""
     with ThreadPoolExecutor(FEEDER_THREADS, thread_name_prefix="feeder") as pool:
         return list(pool.map(request, numbers))

@@ -240,7 +240,7 @@ class Processor:
     def _contain_bugs(self, job_id: str) -> Iterator[None]:
         try:
             yield
-        except (Fenced, Interrupted):
+        except Fenced, Interrupted:
             raise
         except Exception as error:
             trace = traceback.format_exc()

@@ -1,7 +1,5 @@
 """How a job ends, and the final result that follows from it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from vpdriver.storage.records import Finished, JobResult, JobWarning, ReasonCode, State

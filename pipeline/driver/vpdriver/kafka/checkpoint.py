@@ -79,7 +79,7 @@ class Checkpoint:
             last_line = (self.directory / f"offsets/{batch}").read_bytes().splitlines()[-1]
             stored = json.loads(last_line)[TOPIC]
             offsets = {partition: stored[str(partition)] for partition in range(PARTITIONS)}
-        except (LookupError, OSError, RecursionError, TypeError, ValueError):
+        except LookupError, OSError, RecursionError, TypeError, ValueError:
             return None
 
         return None if validation.find_fault(list(offsets.values()), list[int]) else offsets

@@ -67,7 +67,7 @@ def _is_reachable(address: str) -> bool:
     host, _, port = address.rpartition(":")
     try:
         socket.create_connection((host, int(port)), timeout=2).close()
-    except (OSError, OverflowError, ValueError):
+    except OSError, OverflowError, ValueError:
         return False
     return True
 

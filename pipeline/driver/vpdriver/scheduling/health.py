@@ -89,7 +89,7 @@ class WorkerHealth:
     def is_suspect(self) -> bool:
         return self.passed_canaries < self.required_passes
 
-    def request_check(self) -> "Check":
+    def request_check(self) -> Check:
         required_passes = self.passed_canaries + CANARIES_PER_CHECK
         self.required_passes = max(self.required_passes, required_passes)
         return Check(self, required_passes, self.failed_canaries, self.faults)

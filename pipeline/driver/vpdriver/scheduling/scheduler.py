@@ -8,9 +8,7 @@ import heapq
 from collections import OrderedDict
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from typing import Generic, NamedTuple, TypeVar
-
-T = TypeVar("T")
+from typing import NamedTuple
 
 # A queue with at most this backlog is near its end: a short clip, or the last part of a long video.
 NEAR_END_TASKS = 12
@@ -22,7 +20,7 @@ STARVATION_PICKS = 4
 
 
 @dataclass
-class Queue(Generic[T]):
+class Queue[T]:
     """The tasks of one owner or one job."""
 
     running: int
@@ -57,7 +55,7 @@ class Picker:
     # For each queue, this has the `pick_count` at which it was last picked.
     last_picks: dict[str, int] = field(default_factory=dict)
 
-    def pick(self, queues: dict[str, Queue[T]]) -> Iterator[T]:
+    def pick[T](self, queues: dict[str, Queue[T]]) -> Iterator[T]:
         """Yields the runnable tasks of all queues, in the order in which they should start."""
         self.last_picks = {name: self.last_picks.get(name, -1) for name in queues}
         heap = sorted(self._rank(name, queue) for name, queue in queues.items())
@@ -79,7 +77,7 @@ class Picker:
                 long_queues.move_to_end(name)
             yield task
 
-    def _rank(self, name: str, queue: Queue[T]) -> Rank:
+    def _rank[T](self, name: str, queue: Queue[T]) -> Rank:
         return Rank(queue.load, self.last_picks[name], name)
 
     def _choose_queue(self, heap: list[Rank], long_queues: OrderedDict[str, None]) -> str | None:
@@ -102,7 +100,7 @@ class Scheduler:
     owner_picker: Picker = field(default_factory=Picker)
     job_pickers: dict[str, Picker] = field(default_factory=dict)
 
-    def choose(self, queues: dict[str, dict[str, Queue[T]]]) -> Iterator[T]:
+    def choose[T](self, queues: dict[str, dict[str, Queue[T]]]) -> Iterator[T]:
         """Yields tasks in the order in which they should start, from `queues[owner][job]`."""
         self.job_pickers = {owner: self.job_pickers.get(owner) or Picker() for owner in queues}
         owner_queues = {

@@ -72,7 +72,7 @@ class Executors:
         request = self.s3_pool.submit(self.store.list_names, keys.open(transcoder.CANARY))
         try:
             request.result(S3_RESPONSE_S)
-        except (Interrupted, TimeoutError):
+        except Interrupted, TimeoutError:
             request.cancel()
             return False
         return True

@@ -45,7 +45,7 @@ def _request(address: str, port: int) -> bytes:
             connection.sock.settimeout(RESPONSE_TIMEOUT_S)
             connection.request("GET", "/json/")
             return connection.getresponse().read(MAX_PAGE_BYTES)
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return b""
 
 

@@ -95,7 +95,7 @@ class Store:
         body, etag = self.get(key) or (b"", None)
         try:
             return json.loads(body), etag
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return None, etag
 
     def exists(self, key: str) -> bool:

@@ -9,7 +9,6 @@ from typing import (
     Any,
     Literal,
     NotRequired,
-    TypeVar,
     Union,
     cast,
     get_args,
@@ -23,13 +22,11 @@ from vpdriver.common.errors import Damaged
 
 from .objects import Store
 
-T = TypeVar("T")
-
 # The integers of all records are unsigned, and have at most 64 bits.
 NUMBER_LIMIT = 2**64
 
 
-def read(store: Store, key: str, record_type: type[T]) -> T | None:
+def read[T](store: Store, key: str, record_type: type[T]) -> T | None:
     """Returns a record, or None if it does not exist. Raises Damaged or Interrupted."""
     value, etag = store.get_json(key)
     if etag is None:
@@ -39,7 +36,7 @@ def read(store: Store, key: str, record_type: type[T]) -> T | None:
     return cast(T, value)
 
 
-def read_or_discard(store: Store, key: str, record_type: type[T]) -> T | None:
+def read_or_discard[T](store: Store, key: str, record_type: type[T]) -> T | None:
     """Reads a record that the driver can do without, so a damaged one counts as missing."""
     try:
         return read(store, key, record_type)

@@ -1,8 +1,5 @@
 //! Runs `pipeline/python/archives/pack.py`, which prints its progress and errors on the standard
 //! error.
-//!
-//! A `python_version`, such as `3.13`, is that of the machines that will use the archives, and
-//! defaults to that of this one.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -16,7 +13,7 @@ use vp_jobs::records::Captions;
 use vp_media::model::function::Function;
 
 use crate::function::{InvalidFunction, describe};
-use crate::tools::PYTHON;
+use crate::python::{MissingPython, find_python};
 
 /// The name on Hugging Face of the model that is used unless the user chooses another.
 pub const DEFAULT_SPEECH_MODEL: &str = "openai/whisper-small";
@@ -62,7 +59,9 @@ pub enum PackError {
     Invalid(#[from] InvalidFunction),
     #[error("cannot use temporary files: {0}")]
     TemporaryFiles(#[from] io::Error),
-    #[error("cannot run python3 ({0}); install python3-venv")]
+    #[error(transparent)]
+    MissingPython(#[from] MissingPython),
+    #[error("cannot run Python: {0}")]
     Python(io::Error),
     #[error("the Python packages or the files cannot be prepared; the lines above say why")]
     Script,
@@ -72,11 +71,8 @@ pub enum PackError {
 ///
 /// # Errors
 /// Python is missing, or the model or a package cannot be downloaded.
-pub async fn pack_speech(
-    model: &str,
-    python_version: Option<&str>,
-) -> Result<SpeechArchives, PackError> {
-    let [runtime, model] = run_script("captions", &[model.as_ref()], python_version).await?;
+pub async fn pack_speech(model: &str) -> Result<SpeechArchives, PackError> {
+    let [runtime, model] = run_script("captions", &[model.as_ref()]).await?;
     Ok(SpeechArchives { runtime, model })
 }
 
@@ -85,14 +81,11 @@ pub async fn pack_speech(
 /// # Errors
 /// Python is missing, the function is invalid, or a package is missing, unpinned or cannot be
 /// downloaded.
-pub async fn pack_function(
-    directory: &Path,
-    python_version: Option<&str>,
-) -> Result<PackedFunction, PackError> {
+pub async fn pack_function(directory: &Path) -> Result<PackedFunction, PackError> {
     let interface = describe(directory).await?;
     let code = NamedTempFile::new()?.into_temp_path();
     let arguments = [directory.as_os_str(), code.as_os_str()];
-    let [packages, _] = run_script("function", &arguments, python_version).await?;
+    let [packages, _] = run_script("function", &arguments).await?;
 
     let function = Function {
         code_sha256: hash::digest_file(&code, None)?,
@@ -103,11 +96,7 @@ pub async fn pack_function(
 }
 
 /// Returns the archive of the packages, and that of the files.
-async fn run_script(
-    command: &str,
-    arguments: &[&OsStr],
-    python_version: Option<&str>,
-) -> Result<[PathBuf; 2], PackError> {
+async fn run_script(command: &str, arguments: &[&OsStr]) -> Result<[PathBuf; 2], PackError> {
     let directory = tempfile::tempdir()?;
     for (name, text) in SCRIPT_FILES {
         let path = directory.path().join(name);
@@ -115,8 +104,8 @@ async fn run_script(
         fs::write(path, text)?;
     }
 
-    let mut python = Command::new(PYTHON);
-    python.arg(directory.path().join(SCRIPT)).arg(command).args(arguments).args(python_version);
+    let mut python = Command::new(find_python()?);
+    python.arg(directory.path().join(SCRIPT)).arg(command).args(arguments);
     let child =
         python.stdout(Stdio::piped()).kill_on_drop(true).spawn().map_err(PackError::Python)?;
     let output = child.wait_with_output().await.map_err(PackError::Python)?;

@@ -18,7 +18,7 @@ use vp_sandbox::ReadOnly;
 use crate::activity::wait_for_hang;
 use crate::environment::{Entry, Environment};
 use crate::failure::Failure;
-use crate::tools::PYTHON;
+use crate::python::find_python;
 use crate::transcoder::Transcoder;
 
 /// Each edit of a function adds an entry with all its models, so old ones must go.
@@ -174,7 +174,8 @@ async fn extract_and_delete(archive: &Path, directory: &Path) -> Result<(), Fail
 /// Saves each task the compilation of what it imports. Only the Python that will load bytecode can
 /// make it, so it is not in the archive. No code of the packages runs here.
 async fn compile_bytecode(directory: &Path) -> Result<(), Failure> {
-    let mut python = Command::new(PYTHON);
+    let executable = find_python().map_err(|error| Failure::Exhausted(error.to_string()))?;
+    let mut python = Command::new(executable);
     python.args(["-I", "-S", "-m", "compileall", "-qq", "-x", "/tests/", "."]);
     // The exit code is ignored, because some packages have invalid files that they never import.
     run_unless_hung(python.current_dir(directory)).await?;

@@ -89,7 +89,8 @@ async fn slow_all_frames_of_an_old_phones_audio_are_heard() {
 
     let samples = decode_samples(&result.file("audio.m4a"), 0, 8000);
     let without_edges = &samples[1600..samples.len() - 1600];
-    let peaks: Vec<f64> = without_edges.chunks_exact(1600).map(find_peak).collect();
+    let (blocks, _) = without_edges.as_chunks::<1600>();
+    let peaks: Vec<f64> = blocks.iter().map(|block| find_peak(block)).collect();
     let threshold = find_peak(&peaks) / 10.0;
     assert!(peaks.iter().all(|peak| *peak > threshold), "there is silence: {peaks:?}");
 }

@@ -55,7 +55,7 @@ impl Harness {
     pub async fn new(code: &str) -> Self {
         let mut fixture = Fixture::new();
         fixture.runner.transcoder.cache = find_user_cache().unwrap();
-        let packed = pack_function(&write_function(&fixture, code), None).await.unwrap();
+        let packed = pack_function(&write_function(&fixture, code)).await.unwrap();
         fixture.runner.add_function(&packed).unwrap();
         Self { fixture, packed }
     }

@@ -189,7 +189,8 @@ async fn check_complete(protocol: Protocol, select: &str, codecs: &str) -> Outpu
         audio.windows(3).map(|window| window[2] - factor * window[1] + window[0]).collect();
     assert!(find_peak(&errors) < 0.01 * find_peak(audio), "a click of {}", find_peak(&errors));
 
-    let quietest = audio.chunks_exact(200).map(find_peak).fold(f64::MAX, f64::min);
+    let (blocks, _) = audio.as_chunks::<200>();
+    let quietest = blocks.iter().map(|block| find_peak(block)).fold(f64::MAX, f64::min);
     assert!(quietest > 0.7 * 4096.0, "the audio has a gap: {quietest}");
     result
 }

@@ -161,7 +161,8 @@ async fn an_export_crosses_parts_and_broadcasts_with_the_audio_of_its_frames() {
 
     let audio = decode_samples(&result.file("recording.mp4"), 0, 8000);
     assert_near(audio.len() as f64 / 8000.0, 10.0, 0.05, "the duration of the audio");
-    let quietest = audio[..5 * 8000].chunks_exact(80).map(find_peak).fold(f64::MAX, f64::min);
+    let (blocks, _) = audio[..5 * 8000].as_chunks::<80>();
+    let quietest = blocks.iter().map(|block| find_peak(block)).fold(f64::MAX, f64::min);
     assert!(quietest > 2500.0, "the audio has a gap: {quietest}");
 
     // The first part has expired, and the video of the second is lost.

@@ -108,11 +108,11 @@ fn locate_partitions(file: &mut dyn ReadAt) -> Result<Vec<Range<u64>>, MediaErro
     let klv = Fields(&pack).take_klv().filter(|(header, _)| header.has_key(&RANDOM_INDEX));
     let (_, entries) = klv.ok_or_else(reject_end)?;
 
-    let entries = entries.chunks_exact(RANDOM_INDEX_ENTRY_BYTES);
-    let mut starts: Vec<u64> = entries.map(|entry| parse_uint(&entry[4..])).collect();
+    let (entries, _) = entries.as_chunks::<RANDOM_INDEX_ENTRY_BYTES>();
+    let mut starts: Vec<u64> = entries.iter().map(|entry| parse_uint(&entry[4..])).collect();
     starts.push(pack_start);
     if starts[0] != 0 || !starts.is_sorted_by(|left, right| left < right) {
         return Err(reject_index("its partitions are not in order"));
     }
-    Ok(starts.windows(2).map(|pair| pair[0]..pair[1]).collect())
+    Ok(starts.array_windows().map(|&[start, end]| start..end).collect())
 }

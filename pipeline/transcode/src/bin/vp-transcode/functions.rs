@@ -21,7 +21,7 @@ pub async fn pack(directories: &[PathBuf]) -> Result<Functions, Error> {
         let name = derive_name(directory).map_err(|error| {
             Error::Usage(format!("cannot read {}: {error}", directory.display()))
         })?;
-        let packed = pack_function(directory, None).await.map_err(|error| match error {
+        let packed = pack_function(directory).await.map_err(|error| match error {
             PackError::Invalid(error) => Error::usage(error),
             error => Error::Failed(error.to_string()),
         })?;

@@ -100,7 +100,7 @@ async fn prepare_captions(recipe: &Recipe, model: &str) -> Result<Option<SpeechA
     if !recipe.outputs.iter().any(|output| matches!(output.kind, Kind::Captions { .. })) {
         return Ok(None);
     }
-    match pack_speech(model, None).await {
+    match pack_speech(model).await {
         Ok(archives) => Ok(Some(archives)),
         Err(error) => Err(Error::Failed(error.to_string())),
     }

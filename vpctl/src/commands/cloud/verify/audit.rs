@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use reqwest::StatusCode;
 use vp_log_shipper::audit::Entry;
+use vp_pki::http::load_roots;
 
 use super::verification::{CheckResult, Verification, fail};
-use super::web::{Clients, load_roots, to_failure};
+use super::web::{Clients, to_failure};
 use crate::commands::audit::{self, Row};
 use crate::commands::log_archive::Query;
 use crate::failure::Failure;

@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use vp_common::with_causes;
 use vp_jobs::{JobId, hash};
+use vp_pki::http::{client_builder, load_roots};
 
 use super::verification::{CheckResult, Verification, fail};
 use crate::failure::Failure;
@@ -94,27 +95,19 @@ impl Clients {
     pub fn new(roots: &[Certificate]) -> Result<Self, Failure> {
         let build = |accepts_any_name| {
             // A proxy would have another address than the one that the security groups allow.
-            let mut builder = Client::builder()
+            client_builder()
                 .no_proxy()
                 .redirect(reqwest::redirect::Policy::none())
                 .connect_timeout(CONNECT_TIMEOUT)
                 .timeout(REQUEST_TIMEOUT)
                 .pool_max_idle_per_host(0)
-                .danger_accept_invalid_hostnames(accepts_any_name);
-            for root in roots {
-                builder = builder.add_root_certificate(root.clone());
-            }
-            builder.build().map_err(to_failure("setting up TLS"))
+                .tls_certs_only(roots.iter().cloned())
+                .tls_danger_accept_invalid_hostnames(accepts_any_name)
+                .build()
+                .map_err(to_failure("setting up TLS"))
         };
         Ok(Self { balancer: build(true)?, s3: build(false)? })
     }
-}
-
-/// Loads this computer's root certificates, without any that rustls would refuse.
-pub fn load_roots() -> Vec<Certificate> {
-    let mut roots = rustls_native_certs::load_native_certs().certs;
-    roots.retain(|root| rustls::RootCertStore::empty().add(root.clone()).is_ok());
-    roots.iter().filter_map(|root| Certificate::from_der(root).ok()).collect()
 }
 
 /// A signed-in client of the web app.
