@@ -49,7 +49,8 @@ RUN apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq \
     --no-install-recommends git make sudo >/dev/null && \
     rm -r /var/lib/apt/lists/*
 RUN useradd --create-home --uid 1000 --shell /bin/bash developer && \
-    echo 'developer ALL=NOPASSWD: ALL' >/etc/sudoers.d/developer && \
+    printf '%s\n' 'Defaults !secure_path, env_keep += RUSTUP_HOME' \
+    'developer ALL=NOPASSWD: ALL' >/etc/sudoers.d/developer && \
     chown developer /usr/local/rustup
 USER developer
 CMD ["bash"]

@@ -43,6 +43,8 @@ $C/python: .python-version $(if $(HOST_PYTHON),,$C/conda-python)
 	$(begin); mkdir -p $@.new/bin
 	ln -s '$(or $(HOST_PYTHON),../../conda-python/bin/python3)' $@.new/bin/python3
 	ln -s python3 $@.new/bin/python$(PYTHON_VERSION)
+	: "A virtual environment looks for the standard library here, and then in the built-in prefix."
+	$(if $(HOST_PYTHON),,ln -s ../conda-python/lib $@.new/)
 	$(finish)
 
 # In their own directory, the packages also serve the image's Python.

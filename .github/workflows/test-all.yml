@@ -21,8 +21,13 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version-file: .python-version
       - id: list
-        run: echo "parts=$(make test-all-parts)" >>"$GITHUB_OUTPUT"
+        run: |
+          parts=$(make test-all-parts)
+          echo "parts=$parts" >>"$GITHUB_OUTPUT"
 
   part:
     needs: list

@@ -25,19 +25,19 @@ build/conda-forge: $(TOOL_PINS)/conda/micromamba.txt
 build/tools: $(TOOL_PINS)/conda/tools.txt
 	$(begin); $(conda); $(finish)
 
-build/python-lint: $(TOOL_PINS)/lint/requirements.txt | build/uv
+build/python-lint: $(TOOL_PINS)/lint/requirements.txt $C/python | build/uv
 	$(begin); $(venv); $(finish)
 
-build/python-tests: pipeline/driver/requirements-test.txt | build/uv
+build/python-tests: pipeline/driver/requirements-test.txt $C/python | build/uv
 	$(begin); $(venv); $(finish)
 
-build/python-clients: web/tests/requirements.txt | build/uv
+build/python-clients: web/tests/requirements.txt $C/python | build/uv
 	$(begin); $(venv); $(finish)
 
-build/python-bench: dev/bench/requirements.txt | build/uv
+build/python-bench: dev/bench/requirements.txt $C/python | build/uv
 	$(begin); $(venv); $(finish)
 
-$C/moto: dev/localcloud/aws/requirements.txt | build/uv
+$C/moto: dev/localcloud/aws/requirements.txt $C/python | build/uv
 	$(begin); $(venv); $(finish)
 
 # These are apart from the clips that are made of them, so that the first video need not wait.

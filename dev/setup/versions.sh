@@ -23,7 +23,7 @@ has_micromamba() { is_at_least 2.0 micromamba --version; }
 # list_missing_toolchains PURPOSE...: prints a line for each that is missing or too old.
 list_missing_toolchains() {
     is_at_least 1.100 cargo --version || echo "Rust 1.100 (rustup toolchain install)"
-    is_at_least 3.14 python3 --version || echo "Python 3.14"
+    is_at_least 3.14 python3 --version || echo "Python 3.14 (pyenv needs exactly this)"
     [[ " $* " = *" region "* ]] || return 0
 
     is_at_least 1.27 go version || echo "Go 1.27"

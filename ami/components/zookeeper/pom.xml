@@ -1,22 +1,15 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <!-- The ZooKeeper server's class path. ZooKeeper's own pom lacks metrics and snappy, which the
-     server needs. Jetty is left out, because vp turns the admin server off. -->
+     server needs. Jetty and Netty are left out, because only the admin server and TLS use them. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>vp</groupId>
   <artifactId>zookeeper-class-path</artifactId>
   <version>1</version>
   <packaging>pom</packaging>
-  <!-- These releases are newer than those that ZooKeeper names. -->
+  <!-- This release is newer than the one that ZooKeeper names. -->
   <dependencyManagement>
     <dependencies>
-      <dependency>
-        <groupId>io.netty</groupId>
-        <artifactId>netty-bom</artifactId>
-        <version>4.1.142.Final</version>
-        <type>pom</type>
-        <scope>import</scope>
-      </dependency>
       <dependency>
         <groupId>org.slf4j</groupId>
         <artifactId>slf4j-api</artifactId>
@@ -29,13 +22,6 @@
       <groupId>org.apache.zookeeper</groupId>
       <artifactId>zookeeper</artifactId>
       <version>3.10.0</version>
-      <exclusions>
-        <!-- Native TLS for other systems, 8 MB; quorum TLS works with the JVM's own. -->
-        <exclusion>
-          <groupId>io.netty</groupId>
-          <artifactId>netty-tcnative-boringssl-static</artifactId>
-        </exclusion>
-      </exclusions>
     </dependency>
     <dependency>
       <groupId>org.slf4j</groupId>

@@ -28,7 +28,7 @@ def list_imports(source: bytes, is_main: bool) -> Iterator[tuple[ast.stmt, int, 
     try:
         statements = ast.parse(source).body
     except SyntaxError, ValueError:
-        # The workers may have a newer Python.
+        # The function may never import this file.
         return
 
     for node in list(statements):

@@ -17,12 +17,13 @@ mod system_calls;
 use std::fs::File;
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use landlock::{
     ABI, Access, AccessFs, CompatLevel, Compatible, PathBeneath, Ruleset, RulesetAttr,
     RulesetCreated, RulesetCreatedAttr, path_beneath_rules,
@@ -61,7 +62,8 @@ const RECEIVER_MEMORY_BYTES: u64 = 192 << 20;
 /// If the caller is root, `directory` and its content are given to `nobody`.
 ///
 /// # Errors
-/// The binary or the directory is missing, or [`Confinement::check`] fails.
+/// The binary or the directory is missing, `nobody` cannot reach the binary, or
+/// [`Confinement::check`] fails.
 pub fn command(binary: &str, directory: &Path) -> anyhow::Result<Command> {
     build_command(binary, Profile::Plain, directory, None)
 }
@@ -153,10 +155,25 @@ fn build_command(
     let command = confine(&path, profile, Some(working_directory), shared)?;
 
     if geteuid().is_root() {
+        require_public(&path)?;
         change_owner(directory, NOBODY, NOBODY)
             .with_context(|| format!("changing the owner of {}", directory.display()))?;
     }
     Ok(command)
+}
+
+/// Explains in advance what would otherwise fail with only "Permission denied".
+fn require_public(binary: &Path) -> anyhow::Result<()> {
+    for directory in binary.ancestors().skip(1) {
+        let is_searchable = directory.metadata()?.mode() & libc::S_IXOTH != 0;
+        ensure!(
+            is_searchable,
+            "root runs {} as nobody, who cannot enter {}; install it in /usr/local",
+            binary.display(),
+            directory.display()
+        );
+    }
+    Ok(())
 }
 
 fn confine(

@@ -163,3 +163,15 @@ fn a_missing_binary_is_named() {
     let error = confine(create_root().path(), "ffprobe").unwrap_err().to_string();
     assert!(error.ends_with("ffprobe is not installed"), "{error}");
 }
+
+#[test]
+#[ignore = "needs root: run make test"]
+fn as_root_a_directory_that_hides_the_binary_from_nobody_is_named() {
+    let root = create_root();
+    let directory = root.path().join("bin");
+    fs::set_permissions(&directory, Permissions::from_mode(0o700)).unwrap();
+
+    let error = confine(root.path(), "ffmpeg").unwrap_err().to_string();
+
+    assert!(error.contains(&format!("cannot enter {};", directory.display())), "{error}");
+}

@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 const PYTHON: &str = "python3.14";
 
 #[derive(Debug, thiserror::Error)]
-#[error("cannot run {PYTHON}; install it in your PATH, or add the clone's {CLONE_DIRECTORY}")]
+#[error("cannot run {PYTHON}; install it, or run `make build` and add {CLONE_DIRECTORY} to PATH")]
 pub struct MissingPython;
 
 const CLONE_DIRECTORY: &str = "build/components/python/bin";

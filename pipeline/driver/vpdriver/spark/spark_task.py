@@ -57,10 +57,7 @@ def run(environment: dict[str, str]) -> Response | None:
 
 def cheapen_housekeeping() -> None:
     """Shortens what a PySpark worker does between two tasks."""
-    # It refreshes all importers, and up to Python 3.12 that of an archive reads its directory.
-    sys.path_importer_cache.clear()
-
-    # It also collects garbage, which visits the objects of all modules unless they are frozen.
+    # It collects garbage, which visits the objects of all modules unless they are frozen.
     # Frozen garbage is never freed, so this is repeated only after an import.
     global _frozen_modules
     if len(sys.modules) > _frozen_modules:
