@@ -97,18 +97,25 @@ def test_the_intake_survives_a_hung_python_worker_and_a_frozen_broker(region: Re
     def wait_for_log(message: str, count: int) -> None:
         wait_until(message, lambda: len(region.read_log(1, message)) >= count, 400)
 
+    def count_stored_records() -> int:
+        """Batches are not counted, because a query's first one may be empty."""
+        return sum(line["records"] for line in region.read_log(1, "batch stored"))
+
+    def wait_for_records(count: int) -> None:
+        wait_until(f"{count} records are stored", lambda: count_stored_records() >= count, 400)
+
     region.start_driver(1)
     worker = region.start_worker(6)
     wait_for_log("query started", 1)
     region.produce([make_record(JOB, 0, b"first")])
-    wait_for_log("batch stored", 1)
+    wait_for_records(1)
 
     # Spark reuses this idle process for the next micro-batch.
     search = ["pgrep", "--newest", "--session", str(worker.pid), "--full", "pyspark.daemon"]
     python_worker = int(subprocess.check_output(search))
     os.kill(python_worker, signal.SIGSTOP)
     region.produce([make_record(JOB, 1, b"second")])
-    wait_for_log("batch stored", 2)
+    wait_for_records(2)
     assert region.read_log(1, "micro-batch repeated")[-1]["subject"] == f"{region.net}.6"
     wait_until("the hung process ends", lambda: not os.path.exists(f"/proc/{python_worker}"))
 
@@ -120,7 +127,7 @@ def test_the_intake_survives_a_hung_python_worker_and_a_frozen_broker(region: Re
         wait_for_log("query started", starts + 1)
 
     region.produce([make_record(JOB, 2, b"third")])
-    wait_for_log("batch stored", 3)
+    wait_for_records(3)
     for line in region.read_log(1, "query ended"):
         assert "TimeoutException" in line["cause"]
         assert "runId" not in line["cause"]
