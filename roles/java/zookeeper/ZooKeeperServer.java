@@ -10,7 +10,7 @@ import org.apache.zookeeper.server.quorum.QuorumPeerMain;
 /**
  * ZooKeeper's server, which also logs in to servers that are not in its member list yet.
  *
- * <p>Of two servers, the one with the higher id opens the election connection. ZooKeeper 3.9.7
+ * <p>Of two servers, the one with the higher id opens the election connection. ZooKeeper 3.10.0
  * skips the login if it cannot look up the other's host name in the list, although only Kerberos
  * needs that name (QuorumCnxManager.startConnection). So a new server with a low id could never
  * join.
