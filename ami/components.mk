@@ -4,7 +4,7 @@
 C := build/components
 PINS := ami/components
 vpath %.pin $(PINS)/go
-# onnxruntime and ctranslate2 have no wheels for a newer one yet.
+# onnxruntime has no wheels for a newer one yet.
 PYTHON_VERSION := $(file <.python-version)
 JAVA_SERVICES := spark zookeeper kafka
 JAVA_JARS := $(JAVA_SERVICES:%=$C/java/%.jar)
