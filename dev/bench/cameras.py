@@ -132,11 +132,18 @@ def measure_use(region: Region) -> Use:
 def measure_streams(region: Region, clip: Path, recipes: list[str]) -> Use:
     with publish(region, clip, recipes, keep_s=WARM_UP_S):
         use = measure_use(region)
-        for marker in region.results.glob("open/*"):
-            archived_s = region.record(marker.name, "result")["archive"]["video"]["time_s"]
+        jobs = [marker.name for marker in region.results.glob("open/*")]
+        for job in jobs:
+            archived_s = region.record(job, "result")["archive"]["video"]["time_s"]
             if archived_s < MEASURED_S - 1:
-                sys.exit(f"bench: job {marker.name} has archived only {archived_s:.0f} s")
+                sys.exit(f"bench: job {job} has archived only {archived_s:.0f} s")
     note(f"{recipes}: {use}")
+
+    def have_expired() -> bool:
+        return not any(any(region.results.glob(f"jobs/{job}/*")) for job in jobs)
+
+    # The requests that delete these broadcasts would count towards the next measurement.
+    until("the broadcasts expire", have_expired, 300)
     return use
 
 
