@@ -12,6 +12,7 @@ import { tmpdir } from "node:os";
 import path from "node:path";
 import { after } from "node:test";
 import { promisify } from "node:util";
+import type { Page } from "playwright-core";
 import { newPage, openBrowser } from "./browser.ts";
 import { DEADLINE_MS } from "./deadline.ts";
 
@@ -91,6 +92,7 @@ export async function checkPlayers(clip: Clip): Promise<void> {
       const page = await newPage(browser);
       await page.goto(origin);
       await page.addScriptTag({ path: path.join(ROOT, SCRIPTS[player]) });
+      await holdSubtitlesUntilPlayback(page);
       const url = `${origin}/${output}/${manifest}`;
       const seen = await page.evaluate(play, { player, url, clip, deadlineMs: DEADLINE_MS });
       await page.close();
@@ -104,7 +106,15 @@ export async function checkPlayers(clip: Clip): Promise<void> {
   assert.deepEqual(faults.flat(), []);
 }
 
-/** Runs in the browser. It plays the first seconds, skips the middle, and plays the end. */
+/** On a real network, subtitles often arrive after the first frames, and must not be lost then. */
+async function holdSubtitlesUntilPlayback(page: Page): Promise<void> {
+  await page.route("**/*.vtt", async (route) => {
+    await page.waitForFunction(() => document.querySelector("video")!.currentTime > 0.5);
+    await route.continue();
+  });
+}
+
+/** Runs in the browser. It plays the first seconds and the cue, and then skips to the end. */
 async function play(options: { player: Player; url: string; clip: Clip; deadlineMs: number }) {
   const { player, url, clip, deadlineMs } = options;
   const OPENING_S = 5;
@@ -139,7 +149,9 @@ async function play(options: { player: Player; url: string; clip: Clip; deadline
       element.playbackRate = SPEED;
       element.play().catch(() => undefined);
     }
-    if (element.currentTime > OPENING_S && element.currentTime < clip.durationS - 2 * ENDING_S) {
+    const awaitsCue = clip.hasCue && cueS === undefined;
+    const isPastOpening = element.currentTime > OPENING_S && !awaitsCue;
+    if (isPastOpening && element.currentTime < clip.durationS - 2 * ENDING_S) {
       element.currentTime = clip.durationS - ENDING_S;
     }
     for (const track of Array.from(textTracks).filter(({ kind }) => kind === "subtitles")) {

@@ -27,7 +27,9 @@ pub fn write_manifest(presentation: &Presentation) -> File {
         let role = choose_audio_role(index, audio.label.purpose);
         sets.push(describe_audio(audio, role, target_duration));
     }
-    sets.extend(presentation.subtitles.iter().map(describe_subtitles));
+    for subtitles in &presentation.subtitles {
+        sets.push(describe_subtitles(subtitles, presentation.end_s()));
+    }
 
     let numbered_sets = (0..).zip(sets).map(|(id, set)| set.attribute("id", id));
     let period = Element::new("Period").attribute("start", "PT0S").children(numbered_sets);
@@ -89,13 +91,20 @@ fn describe_audio(audio: &Audio, role: &str, target_duration: u64) -> Element {
 }
 
 /// DASH players ignore the file's `X-TIMESTAMP-MAP`, and count its cues from the period's start.
-fn describe_subtitles(subtitles: &Subtitles) -> Element {
+///
+/// The file is listed as a segment, because dash.js 5.3 discards a plain `BaseURL` that is still
+/// loading during a seek, and it seeks by itself if the first frame is a little late.
+fn describe_subtitles(subtitles: &Subtitles, duration_s: f64) -> Element {
     let Subtitles { stem, label, .. } = subtitles;
     let role = if label.is_forced { "forced-subtitle" } else { "subtitle" };
+    let list = Element::new("SegmentList")
+        .attribute("timescale", 1000)
+        .attribute("duration", (1000.0 * duration_s).ceil())
+        .child(Element::new("SegmentURL").attribute("media", subtitles.file_name()));
     let representation = Element::new("Representation")
         .attribute("id", stem)
         .attribute("bandwidth", SUBTITLE_BITS_PER_S)
-        .child(Element::with_text("BaseURL", &subtitles.file_name()));
+        .child(list);
 
     create_set("text", "text/vtt", label)
         .children(describe_title(label))
