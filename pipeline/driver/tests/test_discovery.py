@@ -10,10 +10,10 @@ from vpdriver.storage import keys
 from vpdriver.storage.blocks import Block
 
 
-def test_an_idle_driver_makes_ten_requests_a_minute_and_still_finds_jobs() -> None:
+def test_an_idle_driver_makes_eight_requests_a_minute_and_still_finds_jobs() -> None:
     sim = Simulation()
     sim.run_for(600, step_s=0.25)
-    assert len(sim.store.requests) <= 100
+    assert len(sim.store.requests) <= 80
 
     sim.add_upload()
     sim.run_for(discovery.IDLE_LIST_EVERY_S)

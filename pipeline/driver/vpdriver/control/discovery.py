@@ -37,8 +37,8 @@ from .feeder import find_batch_ids
 from .registry import OVERDUE_POLL_EVERY_S, POLL_EVERY_S, Entry, Registry
 
 LIST_EVERY_S = 1.0
-# Together with the checks for a newer driver, this keeps an idle driver at 10 requests a minute.
-IDLE_LIST_EVERY_S = 8.0
+# Together with the checks for a newer driver, this keeps an idle driver at 8 requests a minute.
+IDLE_LIST_EVERY_S = 10.0
 # A long listing is repeated less often, so that its cost per second does not grow with it.
 MAX_LISTED_JOBS_PER_S = 1000
 # Only this many known jobs are inspected again after each listing, so that the requests do not

@@ -34,8 +34,7 @@ from .registry import OVERDUE_POLL_EVERY_S, Registry
 from .supervisor import Supervisor, name_trace_writer
 
 # Each check is a listing, which S3 bills like a write. It only makes an old driver stop sooner.
-CHECK_FENCE_EVERY_S = 10.0
-IDLE_CHECK_FENCE_EVERY_S = 30.0
+CHECK_FENCE_EVERY_S = 30.0
 # Steps are at most a second apart, so after this long without one the process was frozen.
 FROZEN_AFTER_S = 5.0
 # S3 counts as unavailable once a listing has taken this long.
@@ -126,8 +125,7 @@ class Processor:
                 self.fence_checked_at = now
 
     async def _check_fence_if_due(self, now: float) -> None:
-        interval_s = IDLE_CHECK_FENCE_EVERY_S if self.is_idle else CHECK_FENCE_EVERY_S
-        if now - self.fence_checked_at >= interval_s:
+        if now - self.fence_checked_at >= CHECK_FENCE_EVERY_S:
             await in_thread(fence.check, self.store, self.generation)
             self.fence_checked_at = now
 
