@@ -22,7 +22,7 @@ const CONCURRENT_REQUESTS: usize = 32;
 /// A line is in a batch that was closed within this time, unless its daemon was not running.
 const BATCH_DELAY_MS: u64 = 5 * 60_000;
 /// A job's period is extended by this, because clocks differ, a killed task may log late, and an
-/// idle driver needs up to 8 s to learn that `ingest` has failed a job.
+/// idle driver needs up to 10 s to learn that `ingest` has failed a job.
 const JOB_MARGIN_MS: u64 = 20_000;
 const JOB_ID_CHARS: usize = 20;
 /// S3 rounds the time of an expiry up to the next midnight.

@@ -93,7 +93,7 @@ fn describe_audio(audio: &Audio, role: &str, target_duration: u64) -> Element {
 /// DASH players ignore the file's `X-TIMESTAMP-MAP`, and count its cues from the period's start.
 ///
 /// The file is listed as a segment, because dash.js 5.3 discards a plain `BaseURL` that is still
-/// loading during a seek, and it seeks by itself if the first frame is a little late.
+/// loading during a seek. The player even seeks by itself if the first frame is a little late.
 fn describe_subtitles(subtitles: &Subtitles, duration_s: f64) -> Element {
     let Subtitles { stem, label, .. } = subtitles;
     let role = if label.is_forced { "forced-subtitle" } else { "subtitle" };
