@@ -186,7 +186,7 @@ async fn list_source(store: &Store, source: &Location) -> Result<Vec<Candidate>,
     }
 
     if candidates.is_empty() {
-        let advice = "name the directory that holds the videos, not a single file";
+        let advice = "upload the videos there, or name the directory that holds them";
         return Err(Error::refused(format!("there is nothing under {source}"), advice));
     }
     Ok(candidates)
