@@ -120,7 +120,7 @@ class Nemesis:
 
     @contextlib.contextmanager
     def _broadcast(self, load: contextlib.ExitStack) -> Iterator[None]:
-        """The followers last as long as `load`, so that they reach the final file during faults."""
+        """A follower outlasts its broadcast, so that it reaches the final file during faults."""
         if not self.has_live:
             note("no broadcast runs, because the region has no live ingest")
             yield

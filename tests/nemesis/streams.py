@@ -64,6 +64,8 @@ class Stream:
         self.url: str = created["rtmp"]
         self.sent: list[range] = []
         self.created_at = time.time()
+        self.has_ended = False
+        self.are_rows_final = False
 
     @contextlib.contextmanager
     def publish(self) -> Iterator[None]:
@@ -75,6 +77,7 @@ class Stream:
         finally:
             self.sent.append(self.connection.close())
             self.region.run("streams", "delete", "--yes", self.name)
+            self.has_ended = True
 
     def _reconnect_if_broken(self) -> None:
         if self.connection.is_open():
@@ -89,10 +92,22 @@ class Stream:
         """Follows the stream's rows, also after the broadcast has ended."""
         self.follower = Follower(self.region, self.id)
         try:
-            with repeat(self.follower.restart, FOLLOWER_LIFE_S):
+            with repeat(self._restart_follower, FOLLOWER_LIFE_S):
                 yield
         finally:
             self.follower.kill()
+
+    def _restart_follower(self) -> None:
+        """Starts the last follower once the rows are final, so that it reaches the final file.
+
+        Otherwise the followers of a long run's past broadcasts would starve the workers of CPU.
+        """
+        if self.are_rows_final:
+            self.follower.kill()
+            return
+
+        self.are_rows_final = self.has_ended and not self._list_jobs("open")
+        self.follower.restart()
 
     def has_rows_since(self, unix_s: float) -> bool:
         return self.follower.has_rows_since(unix_s)
