@@ -84,8 +84,15 @@ class Cell:
         is_endured = self.harm is Harm.KEEPS_DYING or (
             self.harm is Harm.IS_SLOW and not self.victim.is_worker
         )
+        is_replaced = replaced(target, instance)
+
+        def is_repaired() -> bool:
+            # A volume may be at fault itself, so its slot moves if it can, and the node stays.
+            is_disk_fault = self.harm is Harm.DISK_HANGS
+            return is_replaced() or (is_disk_fault and _has_volume_moved(target, slot))
+
         with self._harm(target, instance, slot):
-            yield after(ENDURED_S) if is_endured else replaced(target, instance)
+            yield after(ENDURED_S) if is_endured else is_repaired
 
     def _harm(
         self, target: Target, instance: Instance, slot: Slot | None
@@ -131,14 +138,23 @@ def _list_directories(target: Target, instance: Instance, slot: Slot | None) -> 
     return [root / "agent", root / "slots" / slot.name]
 
 
+def _has_volume_moved(target: Target, slot: Slot | None) -> bool:
+    """Whether the slot has a volume, and is healthy on another instance now."""
+    if not slot or not slot.volume:
+        return False
+    peers = target.list_slots(slot.role)
+    return any(peer.name == slot.name and peer.holder.id != slot.holder.id for peer in peers)
+
+
 @contextlib.contextmanager
 def _hang_disk(target: Target, instance: Instance, slot: Slot | None) -> Iterator[None]:
+    directories = [path.resolve() for path in _list_directories(target, instance, slot)]
     with contextlib.ExitStack() as stack:
         processes = _list_own(instance, slot)
         with pause(instance.init.list_tree()):
             file_systems = [
-                stack.enter_context(kernel.own_file_system(instance.init, directory.resolve()))
-                for directory in _list_directories(target, instance, slot)
+                stack.enter_context(kernel.own_file_system(instance.init, directory))
+                for directory in directories
             ]
             send_all(processes, SIGKILL)
 
@@ -149,6 +165,10 @@ def _hang_disk(target: Target, instance: Instance, slot: Slot | None) -> Iterato
         for file_system in file_systems:
             stack.enter_context(kernel.hang_writes(instance.init, file_system))
         yield
+
+    # If the slot ever returned to this instance, it would find the outdated copy of its volume.
+    if _has_volume_moved(target, slot):
+        kernel.unmount(instance.init, directories[0])
 
 
 def _wait_for_restart(target: Target) -> None:

@@ -134,6 +134,10 @@ def _reset_connections(init: Process, port: int) -> None:
             _run("ss", "--kill", "-tn", "src", source, "dst", destination)
 
 
+def _run_inside(init: Process, *command: str | Path) -> None:
+    _run("nsenter", f"--target={init.pid}", "--mount", "--pid", *command)
+
+
 @contextlib.contextmanager
 def own_file_system(init: Process, directory: Path) -> Iterator[int]:
     """Mounts a copy of a directory over it, which only this instance sees and which ends with it.
@@ -144,8 +148,7 @@ def own_file_system(init: Process, directory: Path) -> Iterator[int]:
     with tempfile.NamedTemporaryFile() as image:
         image.truncate(DISK_BYTES)
         _run("mkfs.ext4", "-q", "-O", "^has_journal", "-T", "largefile", "-d", inside, image.name)
-        enter = ["nsenter", f"--target={init.pid}", "--mount", "--pid"]
-        _run(*enter, "mount", "--options=loop,noinit_itable", image.name, directory)
+        _run_inside(init, "mount", "--options=loop,noinit_itable", image.name, directory)
 
     descriptor = os.open(inside, os.O_DIRECTORY)
     try:
@@ -153,6 +156,15 @@ def own_file_system(init: Process, directory: Path) -> Iterator[int]:
         yield descriptor
     finally:
         os.close(descriptor)
+
+
+def unmount(init: Process, directory: Path) -> None:
+    """Removes the copy of `own_file_system`, unless it has ended with its instance."""
+    try:
+        _run_inside(init, "umount", "--lazy", directory)
+    except subprocess.CalledProcessError:
+        if init.arguments:
+            raise
 
 
 @contextlib.contextmanager
