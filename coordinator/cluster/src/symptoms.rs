@@ -88,6 +88,12 @@ fn find_outage(obs: &Observations, id: &SlotId, slot: &Slot) -> Option<Outage> {
     is_current.then_some(outage)
 }
 
+/// Returns for how long a slot has not obeyed its release, or 0 if it has none.
+pub(crate) fn measure_stopping_ms(obs: &Observations, id: &SlotId, slot: &Slot) -> u64 {
+    let outage = find_outage(obs, id, slot).filter(|outage| outage.is_releasing);
+    outage.map_or(0, |outage| obs.elapsed_ms(outage.since_ms))
+}
+
 /// Whether a slot should serve and does not, for a reason that a restart or another node may cure.
 pub(crate) fn is_out_of_service(
     state: &ClusterState,

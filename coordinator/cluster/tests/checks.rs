@@ -7,7 +7,7 @@ use vp_cluster::{
 
 use crate::fixture::{
     slot,
-    world::{BOOT_S, CORE_GRACE_S, Fault, HOUR_S, World, spec_with_groups},
+    world::{BOOT_S, CORE_GRACE_S, Fault, HOUR_S, TIMEOUT_S, World, spec_with_groups},
 };
 
 const DRIVER: &str = "spark-driver-1";
@@ -129,6 +129,25 @@ fn a_broker_whose_volume_hangs_is_killed_at_once_and_keeps_its_data() {
     world.pass_with_quorums(CORE_GRACE_S + 3 * BOOT_S);
     assert!(world.s.holder("kafka-1") != node && serves(&world, "kafka-1"));
     assert_eq!(world.s.slot("kafka-1").volume, before.volume);
+}
+
+#[test]
+fn a_broker_that_cannot_be_killed_loses_its_node_even_if_it_has_just_failed_on_another() {
+    let mut world = start();
+    let volume = world.s.slot("kafka-1").volume.clone().expect("a volume");
+    let check = Check::Volume(volume.id);
+
+    let first = world.s.holder("kafka-1");
+    fail(&mut world, std::slice::from_ref(&first), &check);
+    world.pass_with_quorums(20);
+    assert!(world.s.holder("kafka-1") != first && serves(&world, "kafka-1"));
+
+    // A process that waits for a write to its volume outlasts SIGKILL.
+    let second = world.break_holder("kafka-1", Fault::Stays("kafka", Phase::Stopping));
+    fail(&mut world, std::slice::from_ref(&second), &check);
+    world.pass_with_quorums(CORE_GRACE_S + TIMEOUT_S + 3 * BOOT_S);
+    assert_eq!(world.terminated, [second]);
+    assert!(serves(&world, "kafka-1"));
 }
 
 #[test]

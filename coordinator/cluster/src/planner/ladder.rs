@@ -4,7 +4,7 @@
 //! |---|---|
 //! | restart | once on each node; a process that exits or hangs is restarted by its agent |
 //! | move | another node can take it, and it has not failed there |
-//! | replace its node | it cannot move, and has failed on no other node |
+//! | replace its node | it cannot move and has failed on no other node, or it cannot be stopped |
 //! | rebuild | it is a quorum's member, has failed on two nodes, and the others have its data |
 //! | alarm | nothing else is left; it is moved or restarted again after growing pauses |
 //!
@@ -23,7 +23,7 @@ use crate::{
         Check, ClusterState, Failure, GateReason, Group, Lifecycle, NodeId, Observations,
         ObservedVolume, Phase, Slot, SlotId, Symptom,
     },
-    symptoms::{find_symptom, is_out_of_service},
+    symptoms::{find_symptom, is_out_of_service, measure_stopping_ms},
 };
 
 /// A core node is replaced only this long after a failure, in which EC2 is asked three times.
@@ -80,7 +80,10 @@ pub(crate) fn choose_step(
     if target.is_some_and(is_new) {
         return Some(Step::Move);
     }
-    if !has_failed_elsewhere && !fails_on_all_nodes(state, obs, id) {
+
+    // All other steps wait for the process to end, and one that waits for a disk outlasts SIGKILL.
+    let is_stuck = measure_stopping_ms(obs, id, slot) >= CORE_GRACE_MS;
+    if (is_stuck || !has_failed_elsewhere) && !fails_on_all_nodes(state, obs, id) {
         let is_early = request.spec.group == Group::Core && !may_blame_node(state, obs, failure);
         return Some(if is_early {
             Step::Wait(GateReason::NodeNotBlamedYet)
