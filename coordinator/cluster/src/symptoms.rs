@@ -17,6 +17,8 @@ use crate::{
 pub const DEADLINE_MS: u64 = 45_000;
 /// A slot that has failed gets this time to stop. Others may use a long timeout of their role.
 const STOP_DEADLINE_MS: u64 = 120_000;
+/// A process that is killed ends within this time, unless it waits for a disk.
+const KILL_DEADLINE_MS: u64 = 30_000;
 /// By then the leader has forced a stuck detachment and a stuck attachment, in two minutes each.
 pub const VOLUME_DEADLINE_MS: u64 = 300_000;
 /// After this time, neither an empty disk nor saturated CPUs explain why a slot does not serve.
@@ -40,7 +42,8 @@ pub fn find_symptom(
     slot: &Slot,
 ) -> Option<Symptom> {
     if let Some(obstacle) = find_obstacle(state, obs, id, slot) {
-        return (!state.is_surplus(id)).then(|| obstacle.check.symptom());
+        let ends_anyway = state.is_surplus(id) && !is_release_overdue(obs, id, slot);
+        return (!ends_anyway).then(|| obstacle.check.symptom());
     }
 
     let is_heard = slot.holder.as_ref().is_some_and(|holder| obs.is_heard(holder));
@@ -88,10 +91,10 @@ fn find_outage(obs: &Observations, id: &SlotId, slot: &Slot) -> Option<Outage> {
     is_current.then_some(outage)
 }
 
-/// Returns for how long a slot has not obeyed its release, or 0 if it has none.
-pub(crate) fn measure_stopping_ms(obs: &Observations, id: &SlotId, slot: &Slot) -> u64 {
+/// Whether a slot has been asked to stop, and has had the time that a killed process needs to end.
+pub(crate) fn is_release_overdue(obs: &Observations, id: &SlotId, slot: &Slot) -> bool {
     let outage = find_outage(obs, id, slot).filter(|outage| outage.is_releasing);
-    outage.map_or(0, |outage| obs.elapsed_ms(outage.since_ms))
+    outage.is_some_and(|outage| obs.elapsed_ms(outage.since_ms) >= KILL_DEADLINE_MS)
 }
 
 /// Whether a slot should serve and does not, for a reason that a restart or another node may cure.

@@ -1,8 +1,8 @@
 //! A check that fails on one instance, in one zone, or everywhere.
 
 use vp_cluster::{
-    Check, Doubt, ExternalText, Group, Need, NodeId, Phase, Symptom, checks::FAILED_ROUNDS,
-    health::is_healthy,
+    Check, Doubt, ExternalText, Group, Need, NodeId, ObservedVolume, Phase, Symptom,
+    checks::FAILED_ROUNDS, health::is_healthy,
 };
 
 use crate::fixture::{
@@ -131,23 +131,79 @@ fn a_broker_whose_volume_hangs_is_killed_at_once_and_keeps_its_data() {
     assert_eq!(world.s.slot("kafka-1").volume, before.volume);
 }
 
+/// Makes a slot's process wait for its volume, so that it outlasts SIGKILL. Returns its node.
+fn hang_volume(world: &mut World, role: &'static str, id: &str) -> NodeId {
+    let volume = world.s.slot(id).volume.clone().expect("a volume");
+    let node = world.break_holder(id, Fault::Stays(role, Phase::Stopping));
+    fail(world, std::slice::from_ref(&node), &Check::Volume(volume.id));
+    node
+}
+
 #[test]
 fn a_broker_that_cannot_be_killed_loses_its_node_even_if_it_has_just_failed_on_another() {
     let mut world = start();
     let volume = world.s.slot("kafka-1").volume.clone().expect("a volume");
-    let check = Check::Volume(volume.id);
-
     let first = world.s.holder("kafka-1");
-    fail(&mut world, std::slice::from_ref(&first), &check);
+    fail(&mut world, std::slice::from_ref(&first), &Check::Volume(volume.id));
     world.pass_with_quorums(20);
     assert!(world.s.holder("kafka-1") != first && serves(&world, "kafka-1"));
 
-    // A process that waits for a write to its volume outlasts SIGKILL.
-    let second = world.break_holder("kafka-1", Fault::Stays("kafka", Phase::Stopping));
-    fail(&mut world, std::slice::from_ref(&second), &check);
+    let second = hang_volume(&mut world, "kafka", "kafka-1");
     world.pass_with_quorums(CORE_GRACE_S + TIMEOUT_S + 3 * BOOT_S);
     assert_eq!(world.terminated, [second]);
     assert!(serves(&world, "kafka-1"));
+}
+
+/// `vault` has volumes and no peers, so nothing can be rebuilt.
+fn start_with_vaults(count: u32) -> World {
+    let mut spec = spec_with_groups(1);
+    let core = spec.groups.get_mut(&Group::Core).expect("the group");
+    (core.min, core.max) = (9, 9);
+    let vault = spec.roles.get_mut(&"vault".into()).expect("the role");
+    (vault.volume, vault.pref, vault.max) = (true, count, count);
+
+    let mut world = World::new(spec);
+    world.pass(20);
+    world
+}
+
+#[test]
+fn a_volume_that_hangs_on_every_node_costs_three_nodes_and_then_raises_an_alarm() {
+    let mut world = start_with_vaults(1);
+    for _ in 0..HOUR_S / 2 {
+        if world.s.slot("vault-1").holder.is_some() {
+            hang_volume(&mut world, "vault", "vault-1");
+        }
+        world.pass(2);
+    }
+    assert_eq!(world.terminated.len(), 3);
+    assert!(world.list_alarms().contains(&"repair_failed"));
+}
+
+#[test]
+fn a_process_that_waits_for_a_failed_volume_loses_its_node_once_the_volume_is_abandoned() {
+    let mut world = start_with_vaults(1);
+    let volume = world.s.slot("vault-1").volume.clone().expect("a volume");
+    let node = hang_volume(&mut world, "vault", "vault-1");
+    world.s.obs.volumes.insert(volume.id, ObservedVolume::Failing);
+    world.pass(600);
+    assert_eq!(world.terminated, []);
+
+    world.s.request_move("vault-1", None, true);
+    world.pass(CORE_GRACE_S + TIMEOUT_S + 3 * BOOT_S);
+    assert_eq!(world.terminated, [node]);
+    assert!(serves(&world, "vault-1"));
+}
+
+#[test]
+fn a_surplus_slot_that_cannot_be_killed_loses_its_node() {
+    let mut world = start_with_vaults(2);
+    let node = hang_volume(&mut world, "vault", "vault-2");
+    world.s.scale("vault", 1);
+
+    world.pass(2 * CORE_GRACE_S + TIMEOUT_S + 3 * BOOT_S);
+    assert_eq!(world.terminated, [node]);
+    assert!(!world.s.state.slots.contains_key(&slot("vault-2")));
 }
 
 #[test]

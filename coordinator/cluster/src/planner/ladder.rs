@@ -13,6 +13,8 @@
 //!
 //! Each step follows from `Slot::failures`, which is replicated, so a new leader continues.
 
+use std::collections::BTreeSet;
+
 use super::{
     capacity::{Capacity, PlacementRequest},
     rebuilds::check_rebuild,
@@ -23,11 +25,13 @@ use crate::{
         Check, ClusterState, Failure, GateReason, Group, Lifecycle, NodeId, Observations,
         ObservedVolume, Phase, Slot, SlotId, Symptom,
     },
-    symptoms::{find_symptom, is_out_of_service, measure_stopping_ms},
+    symptoms::{find_symptom, is_out_of_service, is_release_overdue},
 };
 
 /// A core node is replaced only this long after a failure, in which EC2 is asked three times.
 pub const CORE_GRACE_MS: u64 = 30_000;
+/// A process that cannot be killed costs at most so many nodes, because its volume may hang on all.
+const MAX_BLAMED_NODES: usize = 3;
 /// A step that was tried before waits this long, doubled for each of the slot's failures.
 const BACKOFF_MS: u64 = 60_000;
 /// With so many doublings, a slot that nothing helps is tried about once an hour.
@@ -81,9 +85,8 @@ pub(crate) fn choose_step(
         return Some(Step::Move);
     }
 
-    // All other steps wait for the process to end, and one that waits for a disk outlasts SIGKILL.
-    let is_stuck = measure_stopping_ms(obs, id, slot) >= CORE_GRACE_MS;
-    if (is_stuck || !has_failed_elsewhere) && !fails_on_all_nodes(state, obs, id) {
+    let may_help = !has_failed_elsewhere || needs_termination(obs, id, slot);
+    if may_help && !fails_on_all_nodes(state, obs, id) {
         let is_early = request.spec.group == Group::Core && !may_blame_node(state, obs, failure);
         return Some(if is_early {
             Step::Wait(GateReason::NodeNotBlamedYet)
@@ -102,6 +105,12 @@ pub(crate) fn choose_step(
         let no_step = GateReason::RepairFailed { slot: id.clone(), symptom };
         Step::Wait(rebuild.and_then(Result::err).unwrap_or(no_step))
     })
+}
+
+/// Whether only the end of its node can release a slot, which every other step waits for.
+fn needs_termination(obs: &Observations, id: &SlotId, slot: &Slot) -> bool {
+    let nodes: BTreeSet<&NodeId> = slot.failures.iter().map(|failure| &failure.node).collect();
+    is_release_overdue(obs, id, slot) && nodes.len() <= MAX_BLAMED_NODES
 }
 
 /// Returns `None` for a single volume, because the node or the volume may be at fault.
@@ -123,9 +132,11 @@ fn choose_step_for_check(
 
     let symptom = obstacle.check.symptom();
     let wait = Step::Wait(GateReason::CheckFails { node: slot.holder.clone()?, symptom });
+    let is_own = obstacle.scope == Scope::Instance;
     match obstacle.check {
+        Check::Volume(_) if is_own && needs_termination(obs, id, slot) => None,
         Check::Volume(id) if obs.volumes.get(id) == Some(&ObservedVolume::Failing) => Some(wait),
-        Check::Volume(_) if obstacle.scope == Scope::Instance => None,
+        Check::Volume(_) if is_own => None,
         _ if has_target => Some(Step::Move),
         _ => Some(wait),
     }
