@@ -27,10 +27,9 @@ use crate::{dev, view};
 
 pub use self::recovery::Target;
 
-/// The status is polled at this interval, which limits the precision of the measured times.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The plan and the instance's state in EC2 are polled at this interval.
-const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// This limits the precision of the measured times. More frequent polls would slow down the
+/// recovery, because a local region shares its CPUs with the drill.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns 0 if the cluster in the end tolerates as many failures as before, otherwise 2.
 pub async fn run(
@@ -202,11 +201,11 @@ async fn observe(
         let Ok(status) = cluster.status().await else { return };
         recovery.send_modify(|recovery| recovery.on_status(elapsed_ms(), &status));
     });
-    let plans = repeat_every(SLOW_POLL_INTERVAL, async || {
+    let plans = repeat_every(POLL_INTERVAL, async || {
         let Ok(plan) = cluster.plan().await else { return };
         recovery.send_modify(|recovery| recovery.on_plan(elapsed_ms(), &plan));
     });
-    let ec2 = repeat_every(SLOW_POLL_INTERVAL, async || {
+    let ec2 = repeat_every(POLL_INTERVAL, async || {
         let Ok(described) = compute.describe_instance(instance).await else { return };
         if described.state == InstanceState::Terminated {
             recovery.send_modify(|recovery| recovery.on_terminated(elapsed_ms()));
