@@ -109,8 +109,12 @@ pub(crate) fn is_out_of_service(
         return false;
     }
 
+    // A process that was killed for a failing check is reported under its earlier generation.
+    let is_killed = find_obstacle(state, obs, id, slot).is_some();
+    let is_stopping = is_killed || obs.phase(id, slot.generation) == Phase::Stopping;
+
     // Nothing excuses a process that does not end, except the tasks that a worker finishes.
-    if slot.releasing && obs.phase(id, slot.generation) == Phase::Stopping {
+    if slot.releasing && is_stopping {
         return state.role(id).is_some_and(|role| role.group == Group::Core);
     }
 

@@ -132,9 +132,11 @@ fn a_broker_whose_volume_hangs_is_killed_at_once_and_keeps_its_data() {
 }
 
 /// Makes a slot's process wait for its volume, so that it outlasts SIGKILL. Returns its node.
+///
+/// The phase is unknown, because the agent goes on reporting the generation that was killed.
 fn hang_volume(world: &mut World, role: &'static str, id: &str) -> NodeId {
     let volume = world.s.slot(id).volume.clone().expect("a volume");
-    let node = world.break_holder(id, Fault::Stays(role, Phase::Stopping));
+    let node = world.break_holder(id, Fault::Stays(role, Phase::Unknown));
     fail(world, std::slice::from_ref(&node), &Check::Volume(volume.id));
     node
 }
@@ -199,6 +201,8 @@ fn a_process_that_waits_for_a_failed_volume_loses_its_node_once_the_volume_is_ab
 fn a_surplus_slot_that_cannot_be_killed_loses_its_node() {
     let mut world = start_with_vaults(2);
     let node = hang_volume(&mut world, "vault", "vault-2");
+    // A surplus slot is not killed before its release, so it keeps its generation.
+    world.faults.insert(node.clone(), Fault::Stays("vault", Phase::Stopping));
     world.s.scale("vault", 1);
 
     world.pass(2 * CORE_GRACE_S + TIMEOUT_S + 3 * BOOT_S);
