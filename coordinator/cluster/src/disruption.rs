@@ -2,6 +2,7 @@
 //! restarts, scale-in and the termination of a live node all ask it.
 
 use crate::{
+    checks::find_obstacle,
     ensembles::zookeeper::awaits_vote,
     health::{is_healthy, service},
     model::{
@@ -80,7 +81,9 @@ pub(crate) fn check_unprotected(id: &NodeId, node: &Node) -> Result<(), GateReas
 pub(crate) fn is_down(state: &ClusterState, obs: &Observations, id: &SlotId, slot: &Slot) -> bool {
     let has_no_process =
         matches!(obs.phase(id, slot.generation), Phase::Waiting | Phase::Backoff | Phase::Stopped);
-    has_no_process || find_symptom(state, obs, id, slot).is_some()
+    // This is a symptom too, except in a surplus slot.
+    let fails_check = find_obstacle(state, obs, id, slot).is_some();
+    has_no_process || fails_check || find_symptom(state, obs, id, slot).is_some()
 }
 
 /// Checks that all other members that a slot's quorum counts on are known to serve.

@@ -201,8 +201,6 @@ fn a_process_that_waits_for_a_failed_volume_loses_its_node_once_the_volume_is_ab
 fn a_surplus_slot_that_cannot_be_killed_loses_its_node() {
     let mut world = start_with_vaults(2);
     let node = hang_volume(&mut world, "vault", "vault-2");
-    // A surplus slot is not killed before its release, so it keeps its generation.
-    world.faults.insert(node.clone(), Fault::Stays("vault", Phase::Stopping));
     world.s.scale("vault", 1);
 
     world.pass(2 * CORE_GRACE_S + TIMEOUT_S + 3 * BOOT_S);
