@@ -5,6 +5,7 @@ import json
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
+from typing import Any
 
 FRAME_RATE = 10
 # A live segment lasts less than 3 s (`TARGET_DURATION_S` in vp-media).
@@ -175,6 +176,22 @@ class Inventory:
     volumes_of_slots: set[str]
     intermediate_keys: set[str]
     ffmpeg_pids: set[str]
+
+
+def list_rebuilt_volumes(events: list[dict[str, Any]]) -> set[str]:
+    """Lists the volumes that vp keeps after it has rebuilt their members, so they are no leaks."""
+    rebuilding = set()
+    volumes = set()
+    for event in events:
+        slot = event.get("subject")
+        match event.get("kind"):
+            case "slot_rebuilding":
+                rebuilding.add(slot)
+            case "slot_assigned":
+                rebuilding.discard(slot)
+            case "volume_abandoned" if slot in rebuilding:
+                volumes.add(event["fields"]["volume"])
+    return volumes
 
 
 def check_leaks(inventory: Inventory) -> Iterator[str]:

@@ -27,7 +27,7 @@ def list_intermediate_keys(region: Region) -> Iterator[str]:
                     yield str(path.relative_to(region.results))
 
 
-def take_inventory(target: Target) -> Inventory:
+def take_inventory(target: Target, kept_volumes: set[str]) -> Inventory:
     status = target.ask("status")
     members = status.get("nodes", []) + status.get("coordinators", [])
     reservations = target.ec2.describe_instances()["Reservations"]
@@ -42,7 +42,7 @@ def take_inventory(target: Target) -> Inventory:
             entry["InstanceId"] for entry in instances if entry["State"]["Name"] != "terminated"
         },
         members={member["instance"] for member in members},
-        volumes=detached | unused,
+        volumes=(detached | unused) - kept_volumes,
         volumes_of_slots={slot["volume"] for slot in status.get("slots", [])},
         intermediate_keys=set(list_intermediate_keys(target.region)),
         ffmpeg_pids={str(process.pid) for process in processes if is_ffmpeg(process)},

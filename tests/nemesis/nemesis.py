@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from random import Random
 
 from cells import CELLS
-from checker import check_leaks, check_victims
+from checker import check_leaks, check_victims, list_rebuilt_volumes
 from common import note
 from faults import FAULTS, Missed, after
 from files import Files, Upload
@@ -92,7 +92,8 @@ class Nemesis:
         return violations
 
     def _find_leaks(self) -> list[str]:
-        return list(check_leaks(take_inventory(self.target)))
+        kept_volumes = list_rebuilt_volumes(self.quorums.events)
+        return list(check_leaks(take_inventory(self.target, kept_volumes)))
 
     def _wait(self, what: str, condition: Condition) -> None:
         limit_s = HEALING_LIMIT_S + REPLACEMENTS_IN_A_ROW * self.delay_s
@@ -149,7 +150,7 @@ class Nemesis:
                 break
 
         self._wait_until_healed()
-        self.quorums.collect_stops()
+        self.quorums.collect_events()
         self.episodes.append(Episode(kinds, self.delay_s > 0, Span(began, time.time())))
         note(f"  healed after {time.time() - began:.0f} s")
 

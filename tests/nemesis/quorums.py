@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from checker import Census, Stop, check_stop
 from processes import Process, list_processes
-from target import Target
+from target import Record, Target
 
 CENSUS_EVERY_S = 2
 STOP_EVENTS = ("slot_releasing", "slot_rebuilding", "slot_restarted")
@@ -17,6 +17,7 @@ class Quorums:
         self.target = target
         self.censuses: list[Census] = []
         self.stops: list[Stop] = []
+        self.events: list[Record] = []
         self.revision = 0
 
     def take_census(self) -> None:
@@ -39,16 +40,17 @@ class Quorums:
         }
         self.censuses.append(Census(time.time(), sizes, running, healthy))
 
-    def collect_stops(self) -> None:
+    def collect_events(self) -> None:
         """The cluster keeps only its latest events, so a long run must call this now and then."""
         lines = self.target.region.run("-o", "json", "events", "--after", str(self.revision))
         for event in map(json.loads, lines.splitlines()):
+            self.events.append(event)
             self.revision = event.get("revision", self.revision)
             if event.get("kind") in STOP_EVENTS:
                 self.stops.append(Stop(event["unix_ms"] / 1000, event["subject"]))
 
     def check(self) -> Iterator[str]:
-        self.collect_stops()
+        self.collect_events()
         if not any(census.sizes and census.running for census in self.censuses):
             yield "The test has never seen the processes of a quorum."
         for stop in self.stops:

@@ -22,6 +22,7 @@ from checker import (
     check_stop,
     check_stream,
     check_victims,
+    list_rebuilt_volumes,
 )
 
 
@@ -178,6 +179,21 @@ CLEAN = Inventory({"i-1"}, {"i-1"}, {"vol-1"}, {"vol-1"}, set(), set())
 )
 def test_nothing_leaks(inventory: Inventory, expected: str | None) -> None:
     assert_verdict(check_leaks(inventory), expected)
+
+
+@pytest.mark.parametrize(
+    ("kinds", "expected"),
+    [
+        ("slot_rebuilding volume_abandoned slot_assigned", {"vol-1"}),
+        ("volume_abandoned slot_assigned", set()),
+        # The rebuild was called off, so something else has abandoned the volume.
+        ("slot_rebuilding slot_assigned volume_abandoned", set()),
+    ],
+)
+def test_only_a_rebuild_may_leave_a_volume(kinds: str, expected: set[str]) -> None:
+    fields = {"volume": "vol-1"}
+    events = [{"kind": kind, "subject": "kafka-1", "fields": fields} for kind in kinds.split()]
+    assert list_rebuilt_volumes(events) == expected
 
 
 ALL = "123"
