@@ -16,7 +16,6 @@ class Quorums:
     def __init__(self, target: Target) -> None:
         self.target = target
         self.censuses: list[Census] = []
-        self.stops: list[Stop] = []
         self.events: list[Record] = []
         self.revision = 0
 
@@ -46,12 +45,12 @@ class Quorums:
         for event in map(json.loads, lines.splitlines()):
             self.events.append(event)
             self.revision = event.get("revision", self.revision)
-            if event.get("kind") in STOP_EVENTS:
-                self.stops.append(Stop(event["unix_ms"] / 1000, event["subject"]))
 
     def check(self) -> Iterator[str]:
         self.collect_events()
         if not any(census.sizes and census.running for census in self.censuses):
             yield "The test has never seen the processes of a quorum."
-        for stop in self.stops:
-            yield from check_stop(stop, self.censuses)
+        for event in self.events:
+            if event.get("kind") in STOP_EVENTS:
+                stop = Stop(event["unix_ms"] / 1000, event["subject"])
+                yield from check_stop(stop, self.censuses)
