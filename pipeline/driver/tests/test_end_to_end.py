@@ -7,6 +7,7 @@ import json
 import os
 import signal
 import subprocess
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -34,6 +35,10 @@ SparkContext(sys.argv[1], "other").parallelize([sys.argv[2]], 1).foreach(task)
 open(f"{sys.argv[2]}/done", "w").close()
 time.sleep(600)
 """
+# This is less than the 30 s after which an executor gives up on vp's driver.
+DRIVER_PAUSE_S = 20
+# After that pause, the task outlasts the first reminder of roles/java/spark/Leaving.java.
+REST_OF_TASK_S = 60
 
 
 @pytest.fixture
@@ -88,6 +93,28 @@ def test_the_private_api_of_spark_behaves_as_the_driver_expects(tmp_path: Path) 
         assert script.wait(600) == 0, (tmp_path / "script.log").read_text()
 
         worker.send_signal(signal.SIGPWR)
+        assert worker.wait(180) == 0
+    finally:
+        region.stop()
+
+
+def test_a_leaving_worker_finishes_its_task_although_the_driver_pauses(tmp_path: Path) -> None:
+    region = Region(tmp_path)
+    try:
+        region.start_master()
+        worker = region.start_worker(6)
+        application = start_other_application(region)
+        wait_until("the task runs", (tmp_path / "starts").exists)
+
+        os.killpg(application.pid, signal.SIGSTOP)
+        worker.send_signal(signal.SIGPWR)
+        time.sleep(DRIVER_PAUSE_S)
+        os.killpg(application.pid, signal.SIGCONT)
+        with pytest.raises(subprocess.TimeoutExpired):
+            worker.wait(REST_OF_TASK_S)
+
+        (tmp_path / "end").touch()
+        wait_until("the application has its result", (tmp_path / "done").exists)
         assert worker.wait(180) == 0
     finally:
         region.stop()
@@ -184,7 +211,7 @@ def run_scenario(
 ) -> None:
     first_driver = region.start_driver(1)
     worker, first_job = scale_up_from_zero(region, report_within_s)
-    second_driver, short_job, long_job = replace_suspended_driver(region, tmp_path, first_driver)
+    second_driver, short_job, long_job = replace_suspended_driver(region, first_driver)
     moved_job = replace_busy_worker(region, tmp_path, worker, leave_within_s)
     replace_master(region, second_driver)
 
@@ -230,9 +257,13 @@ def scale_up_from_zero(region: Region, report_within_s: float) -> tuple[Process,
     return worker, job
 
 
-def replace_suspended_driver(
-    region: Region, tmp_path: Path, first_driver: Process
-) -> tuple[Process, str, str]:
+def start_other_application(region: Region) -> Process:
+    master = f"spark://{region.net}.5:7077"
+    command = [region.python, "-c", OTHER_APPLICATION, master, region.directory]
+    return region.spawn("other", *command, SPARK_LOCAL_IP=f"{region.net}.8")
+
+
+def replace_suspended_driver(region: Region, first_driver: Process) -> tuple[Process, str, str]:
     """Suspends the driver between 20 % and 60 % of a job, and starts the other application.
 
     Returns the new driver, a short job and the interrupted job.
@@ -250,15 +281,7 @@ def replace_suspended_driver(
     wait_until("the short job", lambda: region.read_final_result(short_job), 300)
     assert not region.read_final_result(job), "the short clip waited behind the long one"
 
-    arguments = (f"spark://{region.net}.5:7077", str(tmp_path))
-    region.spawn(
-        "other",
-        region.python,
-        "-c",
-        OTHER_APPLICATION,
-        *arguments,
-        SPARK_LOCAL_IP=f"{region.net}.8",
-    )
+    start_other_application(region)
     os.killpg(first_driver.pid, signal.SIGCONT)
     assert first_driver.wait(120) == 3
     wait_until("the long job", lambda: region.read_final_result(job), 600)

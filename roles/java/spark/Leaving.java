@@ -16,18 +16,15 @@ import java.util.concurrent.atomic.AtomicBoolean;
  */
 final class Leaving {
     private static final long POLL_MS = 100;
-    /** Seldom, because a second signal kills an executor that still handles the first. */
-    private static final int POLLS_PER_REMINDER = 50;
-    /** An executor that used no processor time during so many reminders hangs. */
-    private static final int REMINDERS_UNTIL_HUNG = Integer.getInteger("vp.leave.reminders", 12);
+    /**
+     * A signal can kill an executor whose driver has not yet handled the master's message or the
+     * previous signal. So this is twice the 30 s of `spark.network.timeout` in vp's driver.
+     */
+    private static final int POLLS_PER_REMINDER = Integer.getInteger("vp.leave.polls", 600);
     private static final AtomicBoolean BEGUN = new AtomicBoolean();
 
-    /** An executor's processor time, and at how many reminders in a row it was the same. */
-    private record Usage(Duration time, int unchanged) {
-        boolean isHung() {
-            return unchanged >= REMINDERS_UNTIL_HUNG;
-        }
-    }
+    /** An executor's CPU time, and whether it was the same at the previous check. */
+    private record Usage(Duration time, boolean isHung) {}
 
     private Leaving() {}
 
@@ -47,7 +44,7 @@ final class Leaving {
     private static void exitWhenEmpty() {
         Map<ProcessHandle, Usage> usages = new HashMap<>();
         try {
-            for (long polls = 1; ; polls++) {
+            for (long polls = 0; ; polls++) {
                 Thread.sleep(POLL_MS);
                 // It does not wait for a killed one, which may take long to disappear.
                 List<ProcessHandle> executors = ProcessHandle.current().children()
@@ -56,9 +53,13 @@ final class Leaving {
                 if (executors.isEmpty()) {
                     break;
                 }
-                if (polls % POLLS_PER_REMINDER == 0) {
-                    for (ProcessHandle executor : executors) {
-                        killIfHung(executor, usages);
+                if (polls % POLLS_PER_REMINDER != 0) {
+                    continue;
+                }
+
+                for (ProcessHandle executor : executors) {
+                    killIfHung(executor, usages);
+                    if (polls > 0) {
                         // Its driver has heard nothing if no master served, or if the executor
                         // was still starting.
                         decommission(executor);
@@ -77,10 +78,9 @@ final class Leaving {
     private static void killIfHung(ProcessHandle executor, Map<ProcessHandle, Usage> usages) {
         executor.info().totalCpuDuration().ifPresent(time -> {
             Usage before = usages.get(executor);
-            boolean isSame = before != null && before.time().equals(time);
-            Usage now = new Usage(time, isSame ? before.unchanged() + 1 : 0);
-            usages.put(executor, now);
-            if (now.isHung()) {
+            boolean isHung = before != null && before.time().equals(time);
+            usages.put(executor, new Usage(time, isHung));
+            if (isHung) {
                 System.err.println("Executor process " + executor.pid() + " hangs: it is killed.");
                 executor.destroyForcibly();
             }

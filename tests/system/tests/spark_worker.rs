@@ -59,8 +59,9 @@ impl Worker {
         };
         let role = render(&shipped(), "spark-worker");
         let mut java = Command::new("sh");
-        java.args(["-c", &format!("{before} exec java \"$@\""), "sh", "-Dvp.leave.reminders=1"]);
-        java.arg("-Dvp.check.every_ms=20").args(role.command[1..].iter().map(here));
+        java.args(["-c", &format!("{before} exec java \"$@\""), "sh"]);
+        java.args(["-Dvp.leave.polls=50", "-Dvp.check.every_ms=20"]);
+        java.args(role.command[1..].iter().map(here));
         java.envs(role.environment.iter().map(|(name, value)| (name, here(value))));
         java.env("SPARK_LOCAL_DIRS", &at).env("SPARK_LOCAL_HOSTNAME", &own);
         let program = Program::start(java, &directory.path().join("log")).unwrap();
