@@ -237,6 +237,11 @@ impl World {
             _ => {}
         }
         for (id, old) in &transition.before {
+            let retired = transition.after.get(id).and_then(|new| new.retired_member);
+            if id.role.0 == "zookeeper" && retired == Some(old.member_id) {
+                self.call_operator_for_unnoticed_server(proposed.time);
+            }
+
             let (Some(holder), Some(new)) = (&old.holder, transition.after.get(id)) else {
                 continue;
             };

@@ -6,7 +6,7 @@ use vp_cluster::{Command, GateReason, Group, NodeId, Symptom, groups, planner};
 use crate::{
     clock::{SECOND, Time},
     network::Machine,
-    process::Process,
+    process::{Process, slot_id},
     world::World,
 };
 
@@ -14,6 +14,8 @@ use crate::{
 const CANARY: Time = 10 * SECOND;
 /// The leader pauses after two, and may replace a third if the group was empty in between.
 const MAX_FUTILE_REPAIRS: u32 = 3;
+/// This is the grace time of the alarm `below_minimum`.
+const OPERATOR_DELAY: Time = 180 * SECOND;
 
 /// What is wrong with an instance.
 #[derive(Debug, PartialEq, Eq)]
@@ -196,6 +198,29 @@ impl World {
                 self.terminate(&gate.subject);
             }
         }
+    }
+
+    fn find_idle_server(&self) -> Option<&Process> {
+        self.processes.values().find(|process| {
+            let defect = self.hosts[&process.host].defect.as_ref();
+            process.slot.role() == "zookeeper" && defect.is_some_and(Defect::is_idle_server)
+        })
+    }
+
+    /// The leader has decided at this time to abandon the volume of a ZooKeeper server. If another
+    /// one had only just become idle, no majority is left, and the operator follows the runbook of
+    /// `below_minimum`. A leader that had to know of the idle server gets no such help.
+    pub fn call_operator_for_unnoticed_server(&mut self, decided: Time) {
+        let Some(server) = self.find_idle_server() else { return };
+        if !self.has_served_lately(&slot_id(&server.slot), server.generation, decided) {
+            return;
+        }
+
+        self.queue.push(self.now + OPERATOR_DELAY, |world| {
+            if let Some(machine) = world.find_idle_server().map(|server| server.host) {
+                world.terminate(&format!("i-{machine}"));
+            }
+        });
     }
 
     /// If a zone stays without a node, only the operator may give up the sole copy of a slot's

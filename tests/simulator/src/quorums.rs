@@ -97,11 +97,16 @@ impl World {
 
         let reliable = members.filter(|(id, slot)| {
             let votes = voters.as_ref().is_none_or(|voters| voters.contains(&slot.member_id));
-            let last_up = self.checks.service.up.get(&((*id).clone(), slot.generation.0));
-            let served_lately = last_up.is_some_and(|up| *up >= self.known_until(at));
+            let served_lately = self.has_served_lately(id, slot.generation.0, at);
             votes && served_lately && slot.holder.is_some() && !slot.releasing
         });
         Census { reliable: reliable.map(|(id, _)| id).collect(), size }
+    }
+
+    /// Whether a leader could still believe at the time `at` that a member serves.
+    pub fn has_served_lately(&self, id: &SlotId, generation: u64, at: Time) -> bool {
+        let last_up = self.checks.service.up.get(&(id.clone(), generation));
+        last_up.is_some_and(|up| *up >= self.known_until(at))
     }
 
     /// Whether a process serves its quorum, and has for so long that a leader had to know it `at`.
