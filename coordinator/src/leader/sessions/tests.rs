@@ -7,6 +7,13 @@ use std::sync::{
 
 use super::*;
 
+const LEASE_MS: u64 = 4000;
+
+/// Returns a table whose clock stands still, so that no report ages while a test runs.
+fn frozen_table() -> SessionTable {
+    SessionTable::on(Box::new(|| 0))
+}
+
 fn clocked(now_ms: u64) -> (Arc<AtomicU64>, SessionTable) {
     let now = Arc::new(AtomicU64::new(now_ms));
     let clock = now.clone();
@@ -23,7 +30,7 @@ fn report(generation: u64, phase: v1::Phase) -> BTreeMap<SlotId, v1::SlotObserva
 }
 
 fn observed(table: &SessionTable, state: &ClusterState) -> Observations {
-    let mut obs = Observations::default();
+    let mut obs = Observations { lease_ms: LEASE_MS, ..Observations::default() };
     table.observe(state, &mut obs);
     obs
 }
@@ -37,7 +44,7 @@ fn acknowledged(table: &SessionTable) -> Option<u64> {
 
 #[test]
 fn a_notice_is_observed_also_after_a_new_stream() {
-    let table = SessionTable::default();
+    let table = frozen_table();
     table.open(&node(), Session(1)).unwrap();
     assert!(table.record_notice(&node(), v1::Notice::Spot));
     assert!(!table.record_notice(&node(), v1::Notice::Spot));
@@ -48,7 +55,7 @@ fn a_notice_is_observed_also_after_a_new_stream() {
 
 #[test]
 fn a_later_stream_replaces_the_earlier_one() {
-    let table = SessionTable::default();
+    let table = frozen_table();
     let first = table.open(&node(), Session(1)).unwrap();
     let second = table.open(&node(), Session(1)).unwrap();
     assert_eq!(
@@ -70,7 +77,7 @@ fn a_later_stream_replaces_the_earlier_one() {
 
 #[test]
 fn a_fenced_session_is_never_acknowledged_again_but_a_new_one_may_start() {
-    let table = SessionTable::default();
+    let table = frozen_table();
     let handle = table.open(&node(), Session(1)).unwrap();
     assert!(table.acknowledge(&node(), handle.stream));
     assert!(table.fence(&node(), Session(1), acknowledged(&table)));
@@ -82,7 +89,7 @@ fn a_fenced_session_is_never_acknowledged_again_but_a_new_one_may_start() {
 
 #[test]
 fn a_session_is_fenced_even_if_it_has_not_reached_this_leader() {
-    let table = SessionTable::default();
+    let table = frozen_table();
     assert!(table.fence(&node(), Session(1), None));
     assert!(table.open(&node(), Session(1)).is_none());
 
@@ -92,7 +99,7 @@ fn a_session_is_fenced_even_if_it_has_not_reached_this_leader() {
 
 #[test]
 fn a_new_stream_does_not_hide_an_acknowledgement_from_the_fence() {
-    let table = SessionTable::default();
+    let table = frozen_table();
     let handle = table.open(&node(), Session(1)).unwrap();
     assert!(table.acknowledge(&node(), handle.stream));
     table.open(&node(), Session(1)).unwrap();
@@ -116,13 +123,11 @@ fn silence_counts_from_after_the_last_long_gap_between_pulses_whatever_rounds_th
     let (now, table) = clocked(1_000);
     let trusted_since = |at_ms| {
         now.store(at_ms, Relaxed);
-        let mut obs = Observations { lease_ms: 4000, ..Observations::default() };
-        table.observe(&ClusterState::default(), &mut obs);
-        obs.running_since_ms
+        observed(&table, &ClusterState::default()).running_since_ms
     };
     let pulse = |at_ms| {
         now.store(at_ms, Relaxed);
-        table.record_tick(4000);
+        table.record_tick(LEASE_MS);
     };
     pulse(1_000);
     assert_eq!(trusted_since(1_900), 0);
@@ -140,7 +145,7 @@ fn silence_counts_from_after_the_last_long_gap_between_pulses_whatever_rounds_th
 
 #[test]
 fn a_heartbeat_says_whether_anything_is_new() {
-    let table = SessionTable::default();
+    let table = frozen_table();
     let handle = table.open(&node(), Session(1)).unwrap();
     let report_of = |slots| table.record_heartbeat(&node(), handle.stream, slots, None);
     assert_eq!(report_of(report(5, v1::Phase::Starting)), HeartbeatResult::Changed, "a slot");
@@ -153,7 +158,7 @@ fn a_heartbeat_says_whether_anything_is_new() {
 
 #[test]
 fn a_new_term_begins_with_empty_memory() {
-    let table = SessionTable::default();
+    let table = frozen_table();
     let handle = table.open(&node(), Session(1)).unwrap();
     table.record_heartbeat(&node(), handle.stream, report(5, v1::Phase::Healthy), None);
     table.begin_term();
@@ -164,7 +169,7 @@ fn a_new_term_begins_with_empty_memory() {
 
 #[test]
 fn of_reports_on_a_slot_the_holders_counts_and_nobody_elses_whatever_the_generation() {
-    let table = SessionTable::default();
+    let table = frozen_table();
     let kafka = SlotId::new("kafka", 1);
     let slot =
         vp_cluster::Slot { holder: Some(node()), generation: Generation(9), ..Default::default() };
@@ -193,10 +198,7 @@ fn of_reports_on_a_slot_the_holders_counts_and_nobody_elses_whatever_the_generat
 
 #[test]
 fn a_new_stream_does_not_make_an_old_report_fresh() {
-    let now_ms = std::sync::Arc::new(std::sync::atomic::AtomicU64::new(0));
-    let clock = now_ms.clone();
-    let table =
-        SessionTable::on(Box::new(move || clock.load(std::sync::atomic::Ordering::Relaxed)));
+    let (now, table) = clocked(0);
     let kafka = SlotId::new("kafka", 1);
     let slot =
         vp_cluster::Slot { holder: Some(node()), generation: Generation(9), ..Default::default() };
@@ -206,14 +208,14 @@ fn a_new_stream_does_not_make_an_old_report_fresh() {
     table.record_heartbeat(&node(), handle.stream, report(9, v1::Phase::Healthy), None);
     assert_eq!(observed(&table, &state).phase(&kafka, Generation(9)), Phase::Healthy);
 
-    now_ms.store(60_000, std::sync::atomic::Ordering::Relaxed);
+    now.store(60_000, Relaxed);
     table.open(&node(), Session(1)).unwrap();
     assert_eq!(observed(&table, &state).phase(&kafka, Generation(9)), Phase::Unknown);
 }
 
 #[test]
 fn the_session_of_a_removed_node_is_forgotten_but_not_that_of_a_newer_one() {
-    let table = SessionTable::default();
+    let table = frozen_table();
     table.open(&"i-removed".into(), Session(5)).unwrap();
     table.open(&"i-newer".into(), Session(8)).unwrap();
     let state = ClusterState { revision: vp_cluster::Revision(7), ..ClusterState::default() };
@@ -249,7 +251,7 @@ fn news(handle: &mut SessionHandle) -> u64 {
 
 #[test]
 fn a_desired_set_is_published_only_when_its_content_changes() {
-    let table = SessionTable::default();
+    let table = frozen_table();
     let mut handle = table.open(&node(), Session(1)).unwrap();
     for (revision, held, address, wanted) in [
         (1, &[("i-1", 1)][..], "a", 1),
@@ -266,7 +268,7 @@ fn a_desired_set_is_published_only_when_its_content_changes() {
 
 #[test]
 fn a_new_stream_gets_the_same_set_as_the_one_before() {
-    let table = SessionTable::default();
+    let table = frozen_table();
     for _ in 0..2 {
         let mut handle = table.open(&node(), Session(1)).unwrap();
         publish(&table, 1, &[("i-1", 1)], "a");
