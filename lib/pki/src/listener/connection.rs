@@ -1,15 +1,16 @@
 //! A connection after its handshake. It closes itself if it gets no authorized request in time,
-//! or when an operator's certificate expires.
+//! or when an operator's certificate expires. However much it receives, it yields to the others.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::task::coop;
 use tokio::time::Sleep;
 use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
@@ -18,6 +19,10 @@ use super::connection_limiter::{Bounds, ConnectionPermit};
 use super::socket::Socket;
 use crate::certificate::Certificate;
 use crate::name::Who;
+
+/// tokio lets a task spend 128 units before it must yield, so a connection's turn ends after about
+/// 16 kB, which is one TLS record.
+const BYTES_PER_BUDGET_UNIT: usize = 128;
 
 pub(super) struct HandshakeDone {
     pub stream: TlsStream<Socket>,
@@ -113,7 +118,21 @@ impl AsyncRead for Connection {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         self.check_deadlines(cx)?;
-        Pin::new(&mut self.stream).poll_read(cx, buffer)
+
+        let filled_before = buffer.filled().len();
+        ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
+        spend_budget(cx, buffer.filled().len() - filled_before);
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// Charges the task's cooperative budget for bytes that it has read. tokio itself charges one unit
+/// for a read of any size, and h2 handles frames until a read is pending. A flood of tiny frames
+/// would therefore hold a thread of the runtime, while heartbeats and Raft's messages wait.
+fn spend_budget(cx: &mut Context<'_>, read_bytes: usize) {
+    for _ in 0..read_bytes / BYTES_PER_BUDGET_UNIT {
+        let Poll::Ready(unit) = coop::poll_proceed(cx) else { return };
+        unit.made_progress();
     }
 }
 
@@ -139,9 +158,9 @@ impl AsyncWrite for Connection {
 
 #[cfg(test)]
 mod tests {
-    use futures::StreamExt;
+    use futures::{FutureExt, StreamExt};
     use rustls::pki_types::ServerName;
-    use tokio::io::AsyncReadExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpStream;
     use tokio::time::timeout;
     use tokio_rustls::TlsConnector;
@@ -199,6 +218,25 @@ mod tests {
         let (mut connection, _other) = connected(LONG).await;
         connection.connect_info().mark_authorized();
         assert!(timeout(SHORT * 3, connection.read(&mut [0])).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn a_busy_connection_yields_to_other_tasks_and_loses_nothing() {
+        let (mut connection, mut other) = connected(LONG).await;
+        connection.connect_info().mark_authorized();
+
+        // This fits into the kernel's buffers, so all of it is ready before the first read.
+        let sent = vec![7; 64 * 1024];
+        other.write_all(&sent).await.unwrap();
+        other.shutdown().await.unwrap();
+
+        let mut received = vec![connection.read_u8().await.unwrap()];
+        let first_turn = connection.read_to_end(&mut received).now_or_never();
+        assert!(first_turn.is_none(), "it has read everything without yielding");
+
+        let rest = connection.read_to_end(&mut received);
+        timeout(LONG / 2, rest).await.expect("it continues").unwrap();
+        assert_eq!(received, sent);
     }
 
     #[tokio::test]
