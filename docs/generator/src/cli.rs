@@ -1,4 +1,5 @@
 //! Renders a clap command as Markdown. Unlike `--help`, it lists the global options only once.
+//! `dev/lint/interface/` reads the result, so it depends on this layout.
 
 use clap::{Arg, Command};
 
@@ -74,13 +75,19 @@ fn render_argument(argument: &Arg) -> String {
     }
 
     let choices = argument.get_possible_values();
-    let has_choices = argument.get_action().takes_values() && !choices.is_empty();
-    if has_choices && !argument.is_hide_possible_values_set() {
+    if argument.get_action().takes_values() && !choices.is_empty() {
         let names: Vec<&str> = choices.iter().map(|choice| choice.get_name()).collect();
         item += &format!(" (`{}`)", names.join("`, `"));
     }
     if let Some(default) = argument.get_default_values().first() {
         item += &format!(" [default: {}]", default.display());
+    }
+    if let Some(variable) = argument.get_env() {
+        item += &format!(" [env: {}]", variable.display());
+    }
+    // A positional argument shows this by its lack of brackets.
+    if argument.is_required_set() && !argument.is_positional() {
+        item += " [required]";
     }
     item + "\n"
 }

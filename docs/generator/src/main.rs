@@ -1,6 +1,6 @@
 //! Generates the book's references from the types that parse command lines, recipes and
 //! `config.yaml`. Each page has a handwritten introduction, which ends at [`MARKER`]. It also
-//! generates the man pages.
+//! generates the man pages, and the schemas that `dev/lint/interface/` compares.
 
 mod cli;
 mod man;
@@ -11,6 +11,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
+use schemars::schema_for;
+use serde_json::{Value, json};
+use vp_common::role::Role;
+use vp_common::user_data::SpecFile;
+use vp_store::web::settings::WebSettings;
 
 const MARKER: &str = "<!-- `make reference` generates the rest of this page. -->";
 
@@ -23,6 +28,9 @@ struct Arguments {
     /// Write the man pages to this directory instead
     #[arg(long, value_name = "DIR", conflicts_with = "check")]
     man: Option<PathBuf>,
+    /// Print the JSON Schemas of the files that users write instead
+    #[arg(long, conflicts_with_all = ["check", "man"])]
+    schemas: bool,
 }
 
 fn main() -> Result<()> {
@@ -30,6 +38,11 @@ fn main() -> Result<()> {
     if let Some(directory) = &arguments.man {
         return man::write_all(directory)
             .with_context(|| format!("cannot write to {}", directory.display()));
+    }
+
+    if arguments.schemas {
+        println!("{}", collect_schemas());
+        return Ok(());
     }
 
     let recipes =
@@ -55,6 +68,16 @@ fn main() -> Result<()> {
         }
     }
     Ok(())
+}
+
+fn collect_schemas() -> Value {
+    json!({
+        "a recipe": vp_media::model::recipe::schema(),
+        "config.yaml": vp_deploy::config::schema(),
+        "role.yaml": schema_for!(Role),
+        "the spec": schema_for!(SpecFile),
+        "the web settings": schema_for!(WebSettings),
+    })
 }
 
 fn render_shipped_recipes() -> Result<String> {

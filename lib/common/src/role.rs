@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The rule for role names, which are part of the names of directories, hosts and users.
@@ -20,7 +21,7 @@ pub fn is_name(name: &str) -> bool {
         && name.chars().all(allowed)
 }
 
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Debug, Clone, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Role {
     /// One sentence that describes the role.
@@ -115,7 +116,9 @@ fn default_start_timeout_ms() -> u64 {
 }
 
 /// A group of nodes.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize, JsonSchema,
+)]
 #[serde(rename_all = "lowercase")]
 pub enum Group {
     /// Has a fixed size, and runs everything that has state.
@@ -136,7 +139,7 @@ impl Group {
 }
 
 /// What happens if two copies of a role run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Fencing {
     /// Damage. So the role runs only under a lease and a watchdog.
@@ -148,7 +151,7 @@ pub enum Fencing {
 }
 
 /// The system whose membership rules apply when a slot moves.
-#[derive(Debug, Clone, Copy, Default, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Membership {
     #[default]
@@ -158,7 +161,7 @@ pub enum Membership {
 }
 
 /// A service that every node tries to reach ([`crate::checks`]).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Need {
     S3,
@@ -166,7 +169,7 @@ pub enum Need {
 }
 
 /// How the planner spreads the slots of a role.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Spread {
     /// Over the zones.
@@ -176,7 +179,7 @@ pub enum Spread {
 }
 
 /// Resources that a slot needs on its node.
-#[derive(Debug, Clone, Copy, Deserialize)]
+#[derive(Debug, Clone, Copy, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Resources {
     /// What the planner reserves.
@@ -186,7 +189,7 @@ pub struct Resources {
 }
 
 /// Subject and hosts of a certificate.
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Debug, Clone, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CertificateSubject {
     /// Common name; `{instance}` is replaced by the instance id.
@@ -200,7 +203,7 @@ pub struct CertificateSubject {
 }
 
 /// How a role is stopped.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Stop {
     /// Without `SIG`: TERM, INT, QUIT, HUP, PWR.
@@ -217,7 +220,7 @@ impl Default for Stop {
 }
 
 /// A probe: exactly one of tcp, http, file.
-#[derive(Debug, Clone, Deserialize, Serialize)]
+#[derive(Debug, Clone, Deserialize, Serialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Probe {
     pub every_ms: u64,
@@ -234,7 +237,7 @@ impl Default for Probe {
 }
 
 /// Checks whether the process responds. The probe must not depend on other services.
-#[derive(Debug, Clone, Deserialize, Serialize)]
+#[derive(Debug, Clone, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Liveness {
     /// The agent kills a process that has not responded once within this time after its start.
@@ -245,7 +248,7 @@ pub struct Liveness {
 }
 
 /// Sends bytes over TCP and matches the answer, decoded as Latin-1.
-#[derive(Debug, Clone, Deserialize, Serialize)]
+#[derive(Debug, Clone, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TcpProbe {
     /// On the node's address.
@@ -262,7 +265,7 @@ pub struct TcpProbe {
 }
 
 /// Sends a GET request, and expects status 200 and a pattern in the body.
-#[derive(Debug, Clone, Deserialize, Serialize)]
+#[derive(Debug, Clone, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct HttpProbe {
     /// On the node's address.
@@ -274,7 +277,7 @@ pub struct HttpProbe {
 }
 
 /// Reads a file that the role writes regularly, and expects a pattern in it.
-#[derive(Debug, Clone, Deserialize, Serialize)]
+#[derive(Debug, Clone, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FileProbe {
     /// Template.

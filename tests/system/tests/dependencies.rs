@@ -30,7 +30,7 @@ const ALLOWED: &str = "
     vp-publish: vp-aws vp-common vp-jobs vp-store vp-trace
     vp-deploy: vp-aws vp-catalogue vp-cluster vp-common vp-jobs vp-pki vp-proto vp-store
     vp-localcloud: vp-aws vp-common vp-deploy vp-jobs vp-pki vp-sandbox vp-store
-    vp-docs: vp-deploy vp-jobs vp-media vp-transcode vpctl
+    vp-docs: vp-common vp-deploy vp-jobs vp-media vp-store vp-transcode vpctl
     vpctl: vp-aws vp-cluster vp-common vp-deploy vp-jobs vp-localcloud vp-log-shipper vp-media \
         vp-pki vp-proto vp-store vp-trace vp-transcode
 ";
