@@ -64,3 +64,6 @@ $(LONG_CLIP): | $C/samples
 $C/bin/versitygw: UNOPTIMISED := -N -l
 $C/bin/versitygw: $(TOOL_PINS)/go/versitygw.patch
 configure.versitygw = patch --quiet --fuzz=0 --strip=1 <"$(CURDIR)/$(TOOL_PINS)/go/versitygw.patch"
+
+# conda-forge lacks oasdiff, and it compares only two small documents.
+$C/bin/oasdiff: UNOPTIMISED := -N -l

@@ -137,6 +137,7 @@ LONG = alone(
     Suite("strict", scenarios("strict"), needs=MACHINES),
     Suite("disk", after(BUILD_RELEASE, pytest("tests/disk")), needs=MACHINES),
     Suite("container", after(BUILD_RELEASE, scenarios("cloud", "the_container_")), needs=MACHINES),
+    Suite("package", "make package; tests/package/run", needs=MACHINES),
     Suite("first-run", FIRST_RUN, needs=MACHINES),
     Suite("demo", f"VIDEO=build/components/samples/bikes.mp4 {DEMO} processes"),
     Suite("demo-no-landlock", pytest("tests/landlock")),
@@ -164,7 +165,7 @@ FILES = """dev/lint/files
     dev/lint/imports
     python3 -B dev/bench/page.py --check
     tests/mutants/run --check
-    git apply --check tests/upgrade/next-release.patch tests/nemesis/no-retry.patch
+    git apply --check tests/nemesis/no-retry.patch
     .github/release-notes >/dev/null"""
 CHECK_LINKS = "xargs lychee --offline --include-fragments --no-progress"
 # The links of 404.html work only on a web server.
@@ -195,6 +196,8 @@ LINT = alone(
     Suite("book", BOOK, needs=CONDA),
     Suite("clippy", CLIPPY),
     Suite("reference", REFERENCE),
+    Suite("interface", "cargo build $WORKSPACE --bin vp-docs; dev/lint/interface/check.py"),
+    Suite("interface-tests", pytest("dev/lint/interface")),
 )
 
 TIERS = {

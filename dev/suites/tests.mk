@@ -103,7 +103,8 @@ test-all-parts:
 
 # ---- Lints and other targets
 
-LINTERS := tools build/python-lint $C/moto $C/spark web/node_modules
+LINTERS := tools build/python-lint build/python-tests $C/bin/oasdiff $C/moto $C/spark \
+	web/node_modules
 lint: ## check formats, code style, documentation and licenses; SUITES=clippy: only this
 	$(call set-up,region,$(CHECK_SUITES) $(call step,Downloading linters,$(LINTERS)))
 	@$(MAKE) run-$@
