@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 /// Configuration of the instance manager.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct Config {
     /// Name of the region: names its cgroups.
     pub name: String,
@@ -14,8 +13,6 @@ pub struct Config {
     pub aws_region: String,
     /// Control API.
     pub endpoint_url: String,
-    /// Directory that instances get as `VP_COMPONENTS`.
-    pub components: PathBuf,
     /// N of the region's network.
     pub network: u8,
     /// Instances are machines that boot this root file system (`make image`); `None`: processes.

@@ -221,7 +221,6 @@ mod tests {
             name: "test".to_owned(),
             aws_region: "eu-central-1".to_owned(),
             endpoint_url: control_api(mode.calls.clone()).await,
-            components: state.join("components"),
             network: 20,
             machines: None,
             is_strict: false,

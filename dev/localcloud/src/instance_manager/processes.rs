@@ -40,7 +40,7 @@ use crate::process;
 const SPAWN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Exit code of `outer` if the instance was booted before.
 const BOOTED_BEFORE: i32 = 3;
-const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+pub(crate) const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// Arguments of `instance-init`, in `instances/ID/birth.json`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -82,14 +82,16 @@ impl Mode for Processes<'_> {
         let image = instance.image_directory(self.state);
         let boot = image.join("boot");
         ensure!(boot.is_file(), "the image has no boot script at {}", boot.display());
-        let components = self.config.components.display();
+        let components = image.join("components").display().to_string();
         let environment = [
             ("PATH", format!("{components}/python/bin:{components}/jdk/bin:{SYSTEM_PATH}")),
+            // The image has this too. Without it, Java cannot open a path that is not ASCII.
+            ("LANG", "C.UTF-8".to_owned()),
             ("HOME", disk.root().display().to_string()),
             ("VP_INSTANCE_ROOT", disk.root().display().to_string()),
             ("VP_VOLUMES", disk.volumes().display().to_string()),
             ("VP_IMAGE", image.display().to_string()),
-            ("VP_COMPONENTS", components.to_string()),
+            ("VP_COMPONENTS", components),
             ("AWS_REGION", self.config.aws_region.clone()),
             ("AWS_EC2_METADATA_SERVICE_ENDPOINT", format!("http://{}", self.metadata(instance))),
         ];

@@ -43,7 +43,7 @@ pub struct UpOptions {
     pub binaries: PathBuf,
     /// Directory of the image's roles.
     pub roles: PathBuf,
-    /// The clone, with the driver, the web app and the recipes.
+    /// The clone or the package, with the driver, the web app and the recipes.
     pub sources: PathBuf,
     /// Additional address of the load balancer, `address:port`.
     pub listen: Option<String>,

@@ -262,13 +262,14 @@ fn directories(state: &Path) -> std::io::Result<()> {
         .try_for_each(|directory| private.create(state.join(directory)))
 }
 
-/// The image's files, as links into the clone: instances boot the latest build.
+/// The image's files, as links into the clone or the package: instances boot the latest build.
 fn image_files(directory: &Path, options: &UpOptions) -> std::io::Result<bool> {
     std::fs::create_dir_all(directory)?;
     let mut changed = false;
     let files = [
         ("boot", options.image.join("boot")),
         ("bin", options.binaries.clone()),
+        ("components", options.components.clone()),
         ("roles", options.roles.clone()),
         ("driver", options.sources.join("pipeline/driver")),
     ];
@@ -317,7 +318,6 @@ fn instance_manager_config(record: &Record, options: &UpOptions) -> InstanceMana
         name: record.name.clone(),
         aws_region: record.aws_region.clone(),
         endpoint_url: record.endpoint_url.clone(),
-        components: options.components.clone(),
         is_strict: record.is_strict,
     }
 }
