@@ -37,11 +37,7 @@ RUN --mount=type=bind,target=/context \
     --exclude=/build --exclude=/target --exclude=node_modules /context/ ./ && \
     make release && mkdir /release /binaries && cd build/release && \
     cp --recursive apply-version disk.img ingest.zip publish.zip sample.mp4 recipes /release/ && \
-    cp bin/vpctl root/usr/local/bin/kubectl /binaries/ && cp --recursive archive /
-
-# `docker build --target archive --output DIR .` exports the binaries that a release offers.
-FROM scratch AS archive
-COPY --from=build /archive /
+    cp bin/vpctl root/usr/local/bin/kubectl /binaries/
 
 # For computers without Debian or the toolchains (docs/start/computers.md). make installs all else.
 FROM toolchains AS dev

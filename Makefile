@@ -34,7 +34,7 @@ CARGO := MAKEFLAGS= cargo
 CARGO_TARGET_DIR ?= target
 # With only some crates, Cargo would choose other features and compile the dependencies again.
 WORKSPACE = --workspace --locked $(FEATURES)
-# A release lacks vpctl's default feature `dev`, and with it the emulator.
+# What is deployed lacks vpctl's default feature `dev`, and with it the emulator.
 RELEASE_FEATURES := --no-default-features --features vpctl/iam
 BINARIES := vpctl vp-agent vp-coordinator vp-localcloud vp-ingest vp-publish vp-worker vp-live \
 	vp-receiver vp-transcode
@@ -63,7 +63,7 @@ IMAGE_STEP = $(call step,Building the machine image,machine-image)
 has-running-region = pgrep --full '^$(CURDIR)/bin/vp-localcloud' &>/dev/null
 
 include ami/components.mk dev/setup/tools.mk ami/image.mk deploy/release/release.mk
-include docs/docs.mk dev/suites/tests.mk
+include deploy/release/package.mk docs/docs.mk dev/suites/tests.mk
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-10s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)

@@ -58,8 +58,27 @@ jobs:
           path: build/book
           retention-days: 14
 
+  package:
+    needs: notes
+    runs-on: ubuntu-24.04
+    timeout-minutes: 240
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: .github/prepare-runner
+      # The suite builds the package with the complete AWS SDK, and tries it away from the clone.
+      - run: .github/in-debian make test-all SUITES=package
+      - uses: actions/upload-artifact@v7
+        with:
+          name: release-package
+          path: |
+            build/package/vp-*.tar.gz
+            build/package/SHA256SUMS
+          overwrite: true
+
   image:
-    needs: [tier, book]
+    needs: [tier, book, package]
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     environment: registry
@@ -68,20 +87,8 @@ jobs:
         with:
           persist-credentials: false
       - run: .github/prepare-runner
-      # The small archive comes first, because the image can make Docker prune their shared cache.
-      - run: docker build --target archive --output build/archive .
-      - name: Try the archive away from the clone
-        run: |
-          tar --extract --file build/archive/vp-*.tar.gz --directory "$RUNNER_TEMP"
-          cd "$RUNNER_TEMP"/vp-*
-          bin/vp-transcode recipes
       - run: docker build --tag vp .
       - run: docker run --rm vp vpctl --version
-      - uses: actions/upload-artifact@v7
-        with:
-          name: release-archive
-          path: build/archive
-          overwrite: true
       - if: github.event_name == 'push'
         run: .github/registry push "${GITHUB_REF_NAME#v}"
         env:

@@ -3,12 +3,12 @@
 R := build/release
 RELEASE_BINARIES := $(filter-out vp-localcloud,$(BINARIES))
 
-release: ## as root: optimised binaries, their disk, archive and Lambda zips, in build/release
+release: ## as root: optimised binaries, their disk and Lambda zips, in build/release
 	@[ "$$(id -u)" = 0 ] || { echo "make release needs root."; exit 1; }
 	$(call set-up,region machines kubernetes release,$(IMAGE_STEP) \
 		$(call step,Compiling ffprobe for Lambda,build/ffmpeg $C/samples))
 	$(CARGO) build --release $(WORKSPACE) $(RELEASE_FEATURES) \
-		$(addprefix --bin ,$(RELEASE_BINARIES) vp-docs)
+		$(addprefix --bin ,$(RELEASE_BINARIES))
 	rm -rf $R && mkdir -p $R/bin
 	cd "$(CARGO_TARGET_DIR)/release" && install $(RELEASE_BINARIES) "$(CURDIR)/$R/bin/"
 	dev/setup/trim-sdk refuse $R/bin/*
@@ -21,7 +21,6 @@ release: ## as root: optimised binaries, their disk, archive and Lambda zips, in
 	$R/bin/vp-coordinator apply-version >$R/apply-version
 	cp $C/samples/clip-10s.mp4 $R/sample.mp4
 	cp --recursive pipeline/recipes $R/
-	deploy/release/archive "$(CARGO_TARGET_DIR)/release" $R/archive
 
 # For the Lambda `ingest`, which only probes. Debian's ffprobe with its libraries is too large
 # for Lambda. This is the source of the image's ffmpeg, so both see the same streams and times.

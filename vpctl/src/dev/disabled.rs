@@ -1,13 +1,13 @@
-//! Replaces `mod.rs` in release builds, which have no emulator and so never find a local region.
+//! Replaces `mod.rs` in what is deployed, which has no emulator and so never finds a local region.
 
 use crate::arguments::ContextArguments;
 use crate::failure::Failure;
 use crate::region::{LocalInstance, LocalRegion, NoRegion};
 
-const REASON: &str = "a release build of vpctl has no local regions";
+const REASON: &str = "this vpctl is built for deployments, and has no local regions";
 
 pub fn refuse<T>() -> Result<T, Failure> {
-    Err(Failure::with_advice(REASON, "run `make build` in a clone of vp, and use its bin/vpctl"))
+    Err(Failure::with_advice(REASON, "use the bin/vpctl of vp's package, or of a built clone"))
 }
 
 pub fn find_region(_: &ContextArguments) -> Result<LocalRegion, NoRegion> {

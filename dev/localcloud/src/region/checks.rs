@@ -16,6 +16,7 @@ use super::options::{UpOptions, has_privileges};
 use super::roles;
 use super::services::{CONTROL_API_PORT, LAMBDA_PORT, LOAD_BALANCER_PORT, S3_PORT};
 use super::spec::check_type;
+use crate::instance_manager::processes::SYSTEM_PATH;
 use crate::instance_manager::{disk::Disk, imds};
 use crate::process;
 
@@ -27,6 +28,15 @@ const MIN_MEMORY_MIB: u64 = 4 * 1024;
 const COORDINATOR: &str = "vp-coordinator";
 /// Begin of its errors about the lease.
 const LEASE: &str = "lease_ms ";
+const INCOMPLETE_ADVICE: &str = "run make build in a clone, or unpack the whole package";
+/// The Debian packages that instances need, each with one of its binaries or files.
+const DEBIAN_PACKAGES: [(&str, &str); 5] = [
+    ("ca-certificates", "/etc/ssl/certs/ca-certificates.crt"),
+    ("curl", "curl"),
+    ("ffmpeg", "ffprobe"),
+    ("libsrt1.5-gnutls", "/usr/lib/x86_64-linux-gnu/libsrt-gnutls.so.1.5"),
+    ("redis-tools", "/usr/bin/redis-check-rdb"),
+];
 
 pub(super) fn options(options: &UpOptions) -> Result<(), RegionError> {
     let UpOptions { name, state, instance_type, .. } = options;
@@ -68,7 +78,7 @@ pub(super) async fn spec(options: &UpOptions, spec: &SpecFile) -> Result<(), Reg
         Some(1) if reported.starts_with(LEASE) => Err(RegionError::Invalid(reported)),
         Some(1) => Err(RegionError::Spec(reported)),
         _ => Err(RegionError::Unready(vec![format!(
-            "{} cannot check a spec ({}): run make build; output: {reported}",
+            "{} cannot check a spec ({}): {INCOMPLETE_ADVICE}; output: {reported}",
             program.display(),
             output.status
         )])),
@@ -79,10 +89,11 @@ pub(super) async fn spec(options: &UpOptions, spec: &SpecFile) -> Result<(), Reg
 pub(super) fn machine(options: &UpOptions) -> Result<(), RegionError> {
     let mut missing = missing_binaries(options);
     missing.extend(missing_components(options));
+    if !missing.is_empty() {
+        missing.push(format!("to get these files, {INCOMPLETE_ADVICE}"));
+    }
     if options.coordinators {
-        missing.extend(missing_tool("curl", "curl", "make build"));
-        missing.extend(missing_tool("ffmpeg", "ffmpeg", "make build"));
-        missing.extend(missing_tool("ffprobe", "ffmpeg", "make build"));
+        missing.extend(missing_packages(Path::exists));
     }
     missing.extend(options.machines.iter().flat_map(|image| missing_for_machines(image)));
 
@@ -94,6 +105,18 @@ pub(super) fn machine(options: &UpOptions) -> Result<(), RegionError> {
     if missing.is_empty() { Ok(()) } else { Err(RegionError::Unready(missing)) }
 }
 
+/// Names all missing packages in one command. Instances do not have the user's `PATH`.
+fn missing_packages(exists: impl Fn(&Path) -> bool) -> Option<String> {
+    let is_installed = |file: &str| {
+        std::env::split_paths(SYSTEM_PATH).any(|directory| exists(&directory.join(file)))
+    };
+    let missing = DEBIAN_PACKAGES.into_iter().filter(|(_, file)| !is_installed(file));
+    let names: Vec<_> = missing.map(|(name, _)| name).collect();
+
+    let command = format!("sudo apt-get install {}", names.join(" "));
+    (!names.is_empty()).then(|| format!("Debian packages are missing: {command}"))
+}
+
 /// Additional requirements if instances are machines.
 fn missing_for_machines(image: &Path) -> Vec<String> {
     let mut missing = Vec::new();
@@ -102,8 +125,8 @@ fn missing_for_machines(image: &Path) -> Vec<String> {
             "only root outside a container can boot machines: use --instances processes".to_owned(),
         );
     }
-    missing.extend(missing_tool("systemd-nspawn", "systemd-container", "make image"));
-    missing.extend(missing_tool("ip", "iproute2", "make image"));
+    missing.extend(missing_tool("systemd-nspawn", "systemd-container"));
+    missing.extend(missing_tool("ip", "iproute2"));
     if !image.join("sbin/init").exists() {
         missing.push(format!("the image is not in {}: run make image", image.display()));
     }
@@ -121,18 +144,14 @@ fn missing_binaries(options: &UpOptions) -> Vec<String> {
     }
     let directory = &options.binaries;
     for program in binaries.iter().filter(|program| !directory.join(program).is_file()) {
-        missing
-            .push(format!("program {program} is not in {}: run make build", directory.display()));
+        missing.push(format!("program {program} is not in {}", directory.display()));
     }
     for (file, what) in [
         (options.launcher.join("launcher.py"), "the control API's launcher"),
         (options.image.join("boot"), "the image's boot script"),
     ] {
         if !file.is_file() {
-            missing.push(format!(
-                "{what} is not at {}: run from a complete clone, after make build",
-                file.display()
-            ));
+            missing.push(format!("{what} is not at {}", file.display()));
         }
     }
     missing
@@ -146,16 +165,16 @@ fn missing_components(options: &UpOptions) -> Vec<String> {
         wanted.extend(["jdk/bin/java", "python/bin/python3"].map(str::to_owned));
         match roles::needs(&options.roles) {
             Ok(needs) => wanted.extend(needs.components),
-            Err(error) => missing.push(format!(
-                "the roles in {} cannot be read ({error}): run from a complete clone",
-                options.roles.display()
-            )),
+            Err(error) => {
+                let roles = options.roles.display();
+                missing.push(format!("the roles in {roles} cannot be read ({error})"));
+            }
         }
     }
     let absent =
         wanted.into_iter().filter(|component| !options.components.join(component).exists());
     missing.extend(absent.map(|component| {
-        format!("component {component} is not in {}: run make build", options.components.display())
+        format!("component {component} is not in {}", options.components.display())
     }));
     missing
 }
@@ -303,11 +322,11 @@ pub(super) fn network(options: &UpOptions) -> Result<u8, RegionError> {
     })
 }
 
-fn missing_tool(tool: &str, package: &str, setup: &str) -> Option<String> {
+fn missing_tool(tool: &str, package: &str) -> Option<String> {
     if vp_common::process::find_binary(tool).is_some() {
         return None;
     }
-    Some(format!("tool {tool} is not on the path: apt-get install {package} (or run {setup})"))
+    Some(format!("tool {tool} is not on the path: apt-get install {package} (or run make image)"))
 }
 
 /// Measured at the nearest existing parent directory.
@@ -376,9 +395,20 @@ mod tests {
         wanted.components = directory.path().to_path_buf();
         wanted.roles = shipped_roles();
         let error = machine(&wanted).unwrap_err().to_string();
-        for word in ["vp-agent", "make build", "versitygw", "java/zookeeper.jar", "make build"] {
+        for word in ["vp-agent", "make build", "versitygw", "java/zookeeper.jar", "package"] {
             assert!(error.contains(word), "{word} in {error}");
         }
+    }
+
+    #[test]
+    fn missing_debian_packages_are_named_in_the_command_that_the_guide_prints() {
+        let guide = include_str!("../../../../docs/start/package.md");
+        let command = guide.lines().find(|line| line.starts_with("sudo apt-get")).unwrap();
+        assert!(missing_packages(|_| false).unwrap().ends_with(command));
+
+        let lacks_ffmpeg = missing_packages(|file| !file.ends_with("ffprobe"));
+        assert!(lacks_ffmpeg.unwrap().ends_with("apt-get install ffmpeg"));
+        assert_eq!(missing_packages(|file| !file.starts_with("/usr/local")), None);
     }
 
     #[test]
