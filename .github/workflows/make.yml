@@ -24,6 +24,8 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
+          # The suite `upgrade` builds the previous release from the history.
+          fetch-depth: 0
       - run: .github/prepare-runner
       - run: .github/in-debian make "$TARGET" SUITES="$SUITES"
         # GitHub ends a job after six hours, and its logs must be saved before that.

@@ -102,7 +102,7 @@ impl Operator {
 
     /// Makes the operator's directory a release of this clone.
     fn release(&self, version: &str) {
-        pack_release(&self.directory, version, &binaries());
+        pack_release(&self.directory, version, repository(), &binaries());
     }
 
     /// `vpctl`, and its options for `cloud`.
@@ -203,7 +203,7 @@ impl Operator {
 }
 
 /// Fills a directory as `make release` does. Each `version` has another disk and other zips.
-fn pack_release(directory: &Path, version: &str, binaries: &Path) {
+fn pack_release(directory: &Path, version: &str, sources: &Path, binaries: &Path) {
     let apply_version = File::create(directory.join("apply-version")).unwrap();
     succeed(
         Command::new(binaries.join("vp-coordinator")).arg("apply-version").stdout(apply_version),
@@ -212,12 +212,12 @@ fn pack_release(directory: &Path, version: &str, binaries: &Path) {
     let disk = File::create(directory.join("disk.img")).unwrap();
     disk.write_all_at(version.as_bytes(), 3 << 20).unwrap();
     fs::copy(sample("clip-10s.mp4"), directory.join("sample.mp4")).unwrap();
-    let recipes = repository().join("pipeline/recipes");
+    let recipes = sources.join("pipeline/recipes");
     succeed(Command::new("cp").arg("--recursive").arg(&recipes).arg(directory));
     fs::create_dir_all(directory.join(version)).unwrap();
     fs::write(directory.join(version).join("version"), version).unwrap();
     for name in ["ingest", "publish"] {
-        let mut pack = Command::new(repository().join("deploy/release/lambda"));
+        let mut pack = Command::new(sources.join("deploy/release/lambda"));
         pack.arg(format!("{name}.zip")).arg(binaries.join(format!("vp-{name}")));
         pack.arg(version);
         succeed(pack.current_dir(directory));

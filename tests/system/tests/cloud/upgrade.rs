@@ -1,5 +1,5 @@
-//! Follows `docs/operating/upgrades.md` between two real builds: this clone, and the one that
-//! `tests/upgrade/build` makes, which has a new Raft command and a new field in the job records.
+//! Follows `docs/operating/upgrades.md` from the previous release, which `tests/upgrade/build`
+//! makes, to this clone. It leaves out what the changelog says that this upgrade cannot do.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -21,14 +21,14 @@ use vp_system_tests::{
     region::{Answer, sample},
     wait_until,
 };
-use vp_testkit::repository;
+use vp_testkit::{processes::variable, repository};
 
 use crate::{CHANGE_LIMIT, Operator, pack_release};
 
-/// The next release writes this field into `submitted.json` and `result.json`.
-const NEW_FIELD: &str = "written_by";
-/// The next release's Raft command records an event of this kind.
-const NEW_EVENT: &str = "greeted";
+/// An upgrade step with these words excuses the release from a rollback.
+const NO_ROLLBACK: &str = "cannot be rolled back";
+/// One with these excuses it from continuing a broadcast.
+const NO_BROADCASTS: &str = "End all broadcasts";
 /// Without B-frames, a connection can end after any frame.
 const BROADCAST_CLIP: &str = "-f lavfi -i sine=r=8000 -t 900 -s 160x90 -g 100 -bf 0";
 const RECONNECT_DELAY: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ struct Build<'a> {
     name: &'a str,
     binaries: PathBuf,
     image: String,
-    has_new_field: bool,
+    apply_version: u32,
 }
 
 impl<'a> Build<'a> {
@@ -51,20 +51,21 @@ impl<'a> Build<'a> {
         let directory = operator.directory.join(name);
         fs::create_dir(&directory)?;
         let binaries = sources.join("bin");
-        pack_release(&directory, name, &binaries);
+        pack_release(&directory, name, sources, &binaries);
+        let release = Release::open(&directory)?;
 
         let deployment = Deployment::new(region.record().names(), region.session());
         region.block_on(deployment.prepare(&mut |_| ()))?;
-        let image = region.block_on(deployment.upload(&Release::open(&directory)?, &mut |_| ()))?;
+        let image = region.block_on(deployment.upload(&release, &mut |_| ()))?;
 
         let image_directory = region.state().join("images").join(&image);
         fs::create_dir(&image_directory)?;
-        for part in ["ami/boot", "bin", "roles", "pipeline/driver"] {
+        for part in ["ami/boot", "bin", "build/components", "roles", "pipeline/driver"] {
             let target = sources.join(part);
             symlink(&target, image_directory.join(target.file_name().unwrap()))?;
         }
 
-        Ok(Self { operator, name, binaries, image, has_new_field: sources != repository() })
+        Ok(Self { operator, name, binaries, image, apply_version: release.apply_version })
     }
 
     fn answer(&self, arguments: &str) -> Answer {
@@ -85,6 +86,19 @@ impl<'a> Build<'a> {
         Ok(serde_json::from_value(self.run(&command)?[0]["job"].take())?)
     }
 
+    /// Whether the driver runs this build, and has written the job's latest result.
+    fn has_claimed(&self, job: &JobId) -> Result<bool> {
+        let region = &self.operator.region;
+        let driver = region.slot("driver-1")?;
+        let Some(instance) = &driver.instance else { return Ok(false) };
+
+        let processes = region.slot_processes(instance, &driver.name);
+        let image = processes.first().and_then(|process| variable(process.pid, "VP_IMAGE"));
+        let is_this_build = image.is_some_and(|image| image.ends_with(&self.image));
+        let claim = read_record(region, &keys::result(job))?;
+        Ok(is_this_build && claim["generation"] == driver.generation)
+    }
+
     /// Rolls this build out while a job is half done, which its driver must then take over.
     fn roll_out_during_job(&self) -> Result<JobId> {
         let region = &self.operator.region;
@@ -93,16 +107,12 @@ impl<'a> Build<'a> {
         let job = self.submit()?;
         barrier.hold_midway(job.as_str())?;
 
-        let is_taken_over = || -> Result<bool> {
-            let claim = read_record(region, &keys::result(&job))?;
-            Ok(claim.get(NEW_FIELD).is_some() == self.has_new_field)
-        };
-        ensure!(!is_taken_over()?, "the driver of {} runs already", self.name);
+        ensure!(!self.has_claimed(&job)?, "the driver of {} runs already", self.name);
 
         thread::scope(|scope| {
             let rollout = scope.spawn(|| self.run("up --yes"));
             wait_until("the other driver has claimed the job", CHANGE_LIMIT, || {
-                Ok((rollout.is_finished() || is_taken_over()?).then_some(()))
+                Ok((rollout.is_finished() || self.has_claimed(&job)?).then_some(()))
             })?;
             let finalized = self.answer("finalize --yes");
             barrier.open();
@@ -114,11 +124,33 @@ impl<'a> Build<'a> {
         ensure!(self.operator.of_instances("image") == [self.image.as_str()]);
         let hashes = region.wait_job(job.as_str(), JOB_LIMIT)?;
         ensure!(hashes == region.transcode_once(CLIP, RECIPE)?, "the outputs differ");
-        let closed = read_record(region, &keys::closed(&job))?;
-        ensure!(closed.get(NEW_FIELD).is_some() == self.has_new_field, "{closed}");
+        self.ensure_readable(&job)?;
         println!("-- rolled to {} in {:.0?}", self.name, started.elapsed());
         Ok(job)
     }
+
+    /// Checks that this build's `vpctl` and the running web app show a job as done.
+    fn ensure_readable(&self, job: &JobId) -> Result<()> {
+        let region = &self.operator.region;
+        let listed = self.run(&format!("shell vpctl -o json jobs show {job}"))?;
+        ensure!(listed["state"] == "done", "{listed}");
+
+        let token = region.json(&["user", "token", "admin"])?;
+        let mut curl = Command::new("curl");
+        curl.args(["--silent", "--oauth2-bearer", token["token"].as_str().context("no token")?]);
+        curl.arg(format!("{}/api/jobs/{job}", region.env("VP_WEB_URL")?.trim_end_matches('/')));
+        let shown: Value = serde_json::from_str(&region.run_client(&mut curl)?)?;
+        ensure!(shown["state"] == "done", "{shown}");
+        Ok(())
+    }
+}
+
+/// Whether the changelog has these words in its section on what is not released yet.
+fn has_upgrade_step(words: &str) -> Result<bool> {
+    let changelog = fs::read_to_string(repository().join("CHANGELOG.md"))?;
+    let unreleased = changelog.split("\n## ").find(|section| section.starts_with("Unreleased"));
+    let unwrapped = Vec::from_iter(unreleased.unwrap_or_default().split_whitespace()).join(" ");
+    Ok(unwrapped.contains(words))
 }
 
 fn read_record(region: &Region, key: &str) -> Result<Value> {
@@ -179,62 +211,75 @@ fn run_during_broadcast(region: &Region, steps: impl FnOnce() -> Result<()>) -> 
     Ok(())
 }
 
-/// Checks that `vpctl` and the web app of this clone show a job as done.
-fn ensure_readable(region: &Region, job: &JobId) -> Result<()> {
-    region.wait_job(job.as_str(), JOB_LIMIT)?;
+/// Rolls the new build out, and if it allows that, back and out again.
+fn upgrade(old: &Build, new: &Build) -> Result<()> {
+    let job = new.roll_out_during_job()?;
+    if has_upgrade_step(NO_ROLLBACK)? {
+        return Ok(());
+    }
 
-    let token = region.json(&["user", "token", "admin"])?;
-    let mut curl = Command::new("curl");
-    curl.args(["--silent", "--oauth2-bearer", token["token"].as_str().context("no token")?]);
-    curl.arg(format!("{}/api/jobs/{job}", region.env("VP_WEB_URL")?.trim_end_matches('/')));
-    let shown: Value = serde_json::from_str(&region.run_client(&mut curl)?)?;
-    ensure!(shown["state"] == "done", "{shown}");
+    let newer_job = old.roll_out_during_job()?;
+    old.ensure_readable(&job)?;
+    new.roll_out_during_job()?;
+    new.ensure_readable(&newer_job)
+}
+
+/// After this, a release with a lower apply version is refused.
+fn finalize(old: &Build, new: &Build) -> Result<()> {
+    let region = &new.operator.region;
+    let is_version_new = new.apply_version > old.apply_version;
+    if is_version_new {
+        ensure_refused(&new.answer("finalize"), "nothing has changed")?;
+    }
+
+    let finalized = new.run("finalize --yes")?;
+    ensure!(finalized["apply_version"] == new.apply_version, "{finalized}");
+    ensure!(new.run("finalize")? == finalized, "it cannot be repeated");
+
+    if is_version_new {
+        ensure_refused(&old.answer("up --yes"), "cannot read")?;
+        for group in vp_deploy::GROUPS {
+            ensure_refused(&region.ctl(&["resize", group, "--undo"])?, "cannot read")?;
+        }
+    }
     Ok(())
 }
 
 fn follow_runbook(operator: &Operator) -> Result<()> {
     let region = &operator.region;
     symlink(sample(CLIP), operator.directory.join(CLIP))?;
-    let old = Build::prepare(operator, "old", repository())?;
-    let new = Build::prepare(operator, "new", &vp_testkit::build().join("next-release"))?;
+    let old = Build::prepare(operator, "old", &vp_testkit::build().join("previous-release"))?;
+    let new = Build::prepare(operator, "new", repository())?;
     old.run("up --yes")?;
     operator.share_certificate();
     region.transcode_once(CLIP, RECIPE)?;
     let volumes = region.volumes()?;
 
-    run_during_broadcast(region, || {
-        let newer_job = new.roll_out_during_job()?;
-        old.roll_out_during_job()?;
-        ensure!(read_record(region, &keys::submitted(&newer_job))?.get(NEW_FIELD).is_some());
-        ensure_readable(region, &newer_job)?;
-        new.roll_out_during_job()?;
-
-        ensure_refused(&new.answer("finalize"), "nothing has changed")?;
-        ensure!(!has_event(region, NEW_EVENT)?, "the new command was applied too early");
-        ensure!(new.run("finalize --yes")? == new.run("finalize")?, "it cannot be repeated");
-        wait_until("the new command is applied", CHANGE_LIMIT, || {
-            Ok(has_event(region, NEW_EVENT)?.then_some(()))
-        })
-    })?;
+    if has_upgrade_step(NO_BROADCASTS)? {
+        upgrade(&old, &new)?;
+    } else {
+        run_during_broadcast(region, || upgrade(&old, &new))?;
+    }
 
     let instances = operator.of_instances("id");
-    ensure_refused(&old.answer("up --yes"), "cannot read")?;
-    for group in vp_deploy::GROUPS {
-        ensure_refused(&region.ctl(&["resize", group, "--undo"])?, "cannot read")?;
-    }
+    finalize(&old, &new)?;
     region.wait_healthy(CHANGE_LIMIT)?;
     ensure!(new.run("diff")?["changes"] == json!([]));
     ensure!(operator.of_instances("id") == instances && region.volumes()? == volumes);
     ensure!(!has_event(region, "diverged")?, "the builds have computed different states");
 
+    // The buckets outlive the cluster, and so does the refusal of a release that is too old.
     operator.down();
-    ensure_refused(&old.answer("up --yes"), "cannot read")?;
+    let deployment = Deployment::new(region.record().names(), region.session());
+    ensure!(region.block_on(deployment.read_apply_version())? == Some(new.apply_version));
+    region.block_on(deployment.record_apply_version(new.apply_version + 1))?;
+    ensure_refused(&new.answer("up --yes"), "cannot read")?;
     ensure!(operator.paid_for() == [0; 4]);
     Ok(())
 }
 
 #[test]
-#[ignore = "needs a region and a second build: run make test-all SUITES=upgrade"]
+#[ignore = "needs a region and the previous release: run make test-all SUITES=upgrade"]
 fn an_upgrade_loses_nothing_and_can_be_rolled_back_until_it_is_finalized() {
     let operator = Operator::new(false);
     // The worker stays, because the test compares the instances before and after a refusal.
