@@ -6,7 +6,7 @@ import { readFile, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { after, test } from "node:test";
 import { isValidOwner, sha256 } from "../service/storage/ids.ts";
-import { schemas } from "../service/storage/record-store.ts";
+import { parseRecord } from "../service/storage/record-store.ts";
 import { keys } from "../service/storage/records.ts";
 import { NewStream } from "../service/model/schema.ts";
 import { SharedSettings } from "../service/storage/shared-settings.ts";
@@ -233,7 +233,8 @@ test("settings follow the shared cases", async () => {
   for (const [path, value, isValid] of changes) {
     const [part, field] = path.split(".");
     const settings = { ...base, [part]: field ? { ...base[part], [field]: value } : value };
-    assert.equal(schemas.WebSettings.safeParse(settings).success, isValid, `${path} = ${value}`);
+    const parsed = parseRecord("WebSettings", "cases", JSON.stringify(settings));
+    assert.equal(parsed !== undefined, isValid, `${path} = ${value}`);
   }
 });
 

@@ -96,7 +96,9 @@ export function parseRecord<K extends Kind>(
   text: string,
 ): RecordTypes[K] | undefined {
   try {
-    return schemas[kind].parse(JSON.parse(text)) as RecordTypes[K];
+    const record = JSON.parse(text);
+    if (kind === "WebSettings") renameOldLimit(record?.limits);
+    return schemas[kind].parse(record) as RecordTypes[K];
   } catch (error) {
     if (recentlyLogged.has(key)) return undefined;
     recentlyLogged.add(key);
@@ -107,4 +109,11 @@ export function parseRecord<K extends Kind>(
     log.error("a record is damaged", { key, problem });
     return undefined;
   }
+}
+
+/** Stored settings can have the earlier name of `recording_hours`. */
+function renameOldLimit(limits: Record<string, unknown> | undefined): void {
+  if (limits?.broadcast_hours === undefined || "recording_hours" in limits) return;
+  limits.recording_hours = limits.broadcast_hours;
+  delete limits.broadcast_hours;
 }

@@ -112,6 +112,7 @@ pub struct UserLimits {
     pub streams: u32,
     /// A broadcast of up to this duration becomes one recording, unless its stream has a retention.
     #[schemars(range(max = 48.0), extend("exclusiveMinimum" = 0))]
+    #[serde(alias = "broadcast_hours")]
     pub recording_hours: f64,
     /// The duration of the parts in which a broadcast is archived.
     #[schemars(range(min = 2, max = 300))]
@@ -134,10 +135,20 @@ impl Default for UserLimits {
 impl WebSettings {
     /// Parses and validates settings, or says what is wrong with them.
     pub fn parse(json: &[u8]) -> Result<Self, String> {
-        let document = serde_json::from_slice(json).map_err(|error| error.to_string())?;
+        let mut document = serde_json::from_slice(json).map_err(|error| error.to_string())?;
+        rename_old_limit(&mut document);
         check_constraints("settings", &document, SCHEMA.as_value())?;
 
         serde_json::from_slice(json).map_err(|error| error.to_string())
+    }
+}
+
+/// Stored settings can have the earlier name of `recording_hours`, which the schema lacks.
+fn rename_old_limit(settings: &mut Value) {
+    if let Some(Value::Object(limits)) = settings.get_mut("limits")
+        && let Some(hours) = limits.remove("broadcast_hours")
+    {
+        limits.insert("recording_hours".to_owned(), hours);
     }
 }
 
