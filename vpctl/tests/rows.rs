@@ -1,9 +1,12 @@
 //! Tests `vpctl jobs rows` with a real S3 server.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
+use std::io;
 use std::process::Command;
 use std::time::Duration;
 
+use flate2::read::GzDecoder;
 use serde_json::json;
 use vp_jobs::plan::{PlannedBroadcast, PlannedInput, PlannedUpload};
 use vp_jobs::{JobId, Plan, Recipe, input::Upload, keys};
@@ -172,4 +175,31 @@ async fn a_job_without_the_wanted_rows_says_why() {
 
     job.close("cancelled", "zero\n").await;
     assert_eq!(job.print(&[NAME, "--follow"], 1, &["without its rows", "vpctl jobs show"]), "");
+}
+
+/// These are the real records of a broadcast from before archives, of an upload with subtitles,
+/// and of a failed one whose colour matrix has no name any more.
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn finished_jobs_of_an_earlier_format_are_intact_and_have_their_rows() {
+    let archive = include_bytes!("jobs-of-95587962.tar.gz").as_slice();
+    let mut objects = BTreeMap::new();
+    for entry in tar::Archive::new(GzDecoder::new(archive)).entries().unwrap() {
+        let entry = entry.unwrap();
+        let key = entry.path().unwrap().display().to_string();
+        objects.insert(key, io::read_to_string(entry).unwrap());
+    }
+
+    let store = Store::start().await;
+    for (key, text) in &objects {
+        store.objects.put("results", key, text.clone().into(), "text/plain").await.unwrap();
+    }
+
+    let listing = store.vpctl().args(["jobs", "list"]).output().unwrap();
+    assert_eq!(String::from_utf8_lossy(&listing.stderr), "");
+    assert_eq!(String::from_utf8_lossy(&listing.stdout).matches(" root ").count(), 3);
+
+    let (key, rows) = objects.iter().find(|(key, _)| key.ends_with("/brightness.jsonl")).unwrap();
+    let job = key.split('/').nth(1).unwrap();
+    assert_eq!(&run(store.vpctl().args(["jobs", "rows", job]), 0, &[]), rows);
 }

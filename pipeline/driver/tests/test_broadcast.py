@@ -1,9 +1,11 @@
 """A broadcast's window, its cores, and what happens when the workers fall behind."""
 
+import json
+
 import pytest
 
 from fakes import JOB, OTHER_JOB, build_success, make_task
-from simulation import KEEPS_RUNNING, TARGET_S, LiveSimulation
+from simulation import KEEPS_RUNNING, TARGET_S, LiveSimulation, Simulation
 from vpdriver.common.progress import Demand
 from vpdriver.spark.transcoder import build_failure
 from vpdriver.storage import keys
@@ -187,3 +189,15 @@ def test_a_lost_record_ends_neither_the_broadcast_nor_its_rows(record: bytes | N
     assert sim.run_to_end()["state"] == "done"
     assert {"live-2", "rows-2"} <= set(sim.started_tasks)
     assert sim.read_result()["archive"]["rows"]["segment"] == 4
+
+
+def test_a_broadcast_from_before_archives_fails_instead_of_repeating_its_tasks() -> None:
+    sim = Simulation()
+    sim.add_broadcast(JOB)
+    plan = json.loads(sim.store.objects[keys.plan(JOB)])
+    del plan["input"]["part_s"]
+    sim.store.objects[keys.plan(JOB)] = json.dumps(plan).encode()
+
+    sim.run_for(30)
+    result = sim.read_result()
+    assert (result["state"], result["reason_code"]) == ("failed", "bad_input")

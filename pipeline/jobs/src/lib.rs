@@ -19,6 +19,6 @@ pub mod tasks;
 pub mod trace;
 
 pub use ids::JobId;
-pub use plan::Plan;
+pub use plan::{Plan, PlanOutline};
 pub use recipe::Recipe;
 pub use vp_media::model::edits::{self, Edits};

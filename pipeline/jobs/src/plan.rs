@@ -4,6 +4,7 @@
 use std::ops::Range;
 
 use schemars::JsonSchema;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use vp_media::model::recipe::{Kind, Output};
 use vp_media::model::task::JobSpec;
@@ -16,7 +17,8 @@ use crate::trace::Period;
 
 /// The record `plan.json`. Each task gets a copy, so its size must not grow with the video.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Plan {
+#[schemars(bound = "")]
+pub struct Plan<Spec = JobSpec> {
     pub job: JobId,
     pub owner: String,
     pub input: PlannedInput,
@@ -39,8 +41,12 @@ pub struct Plan {
     pub planning: Option<Period>,
     /// The recipe, limits and probed source are opaque outside Rust.
     #[schemars(with = "serde_json::Value")]
-    pub spec: JobSpec,
+    pub spec: Spec,
 }
+
+/// A plan without the `spec`, which only tasks need. Whoever reads a job that may be finished uses
+/// this, so that no change of the media model can make its plan unreadable.
+pub type PlanOutline = Plan<IgnoredAny>;
 
 /// What the driver needs to know to schedule a job of a batch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -97,7 +103,8 @@ pub struct PlannedBroadcast {
     pub rows_lookahead_frames: u32,
     #[serde(default)]
     pub transform_lookahead_frames: u32,
-    /// A part of its archive lasts about this long.
+    /// A part of its archive lasts about this long. Broadcasts from before archives lack this.
+    #[serde(default)]
     pub part_s: f64,
     /// Up to this duration it becomes a recording at its end. It is 0 with a retention.
     #[serde(default)]
@@ -120,7 +127,7 @@ pub struct PlannedExport {
 #[error("the job is a broadcast, and has no upload")]
 pub struct NoUpload;
 
-impl Plan {
+impl<Spec> Plan<Spec> {
     /// Returns the upload that the job transcodes.
     ///
     /// # Errors

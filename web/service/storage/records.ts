@@ -343,8 +343,8 @@ export interface PlannedBroadcast {
   is_encoded?: boolean;
   // Up to this duration it becomes a recording at its end. It is 0 with a retention.
   max_recording_s?: number;
-  // A part of its archive lasts about this long.
-  part_s: number;
+  // A part of its archive lasts about this long. Broadcasts from before archives lack this.
+  part_s?: number;
   // The number of video renditions, which is 0 if it keeps no video.
   renditions: number;
   // This applies once the stream is deleted. Until then, the stream's own does.

@@ -54,6 +54,10 @@ UNPLANNED_LIMIT_S = 14 * 24 * 3600
 NEVER_PLANNED = Ending.from_failure(
     "unavailable", "The upload could not be probed within 14 days. Try it again."
 )
+# Workers cannot read the segments of a broadcast from before archives.
+OUTDATED_BROADCAST = Ending.from_failure(
+    "bad_input", "The broadcast was still open when vp was upgraded, so it has no recording."
+)
 
 # These two tasks need only the plan, so they can replace a damaged tasks.json.
 DEFAULT_TASKS = Tasks(
@@ -246,7 +250,7 @@ class Discovery:
         is_advancing = not stalls.UNPLANNED.is_alarm(self.loop.now - self.batch_planned_at)
         return is_advancing and await in_thread(self.store.exists, keys.reference(job_id))
 
-    async def _load_job(self, job_id: str, claim: JobResult | None) -> Job:
+    async def _load_job(self, job_id: str, claim: JobResult | None) -> Job | None:
         """Restores a job's state from S3, including what earlier drivers have done."""
         plan = await in_thread(validation.read, self.store, keys.plan(job_id), Plan)
         if not plan or plan["job"] != job_id:
@@ -256,6 +260,9 @@ class Discovery:
             self.registry.note_advance()
 
         if "renditions" in plan["input"]:
+            if "part_s" not in plan["input"]:
+                await self.registry.finish(job_id, OUTDATED_BROADCAST)
+                return None
             window = claim.get("live") if claim else None
             archive = (claim.get("archive") if claim else None) or ArchiveEnds(
                 video=await self._find_archive_end(job_id, "video"),

@@ -293,8 +293,8 @@ class PlannedBroadcast(TypedDict):
     is_encoded: NotRequired[bool]
     # Up to this duration it becomes a recording at its end. It is 0 with a retention.
     max_recording_s: NotRequired[float]
-    # A part of its archive lasts about this long.
-    part_s: float
+    # A part of its archive lasts about this long. Broadcasts from before archives lack this.
+    part_s: NotRequired[float]
     # The number of video renditions, which is 0 if it keeps no video.
     renditions: int
     # This applies once the stream is deleted. Until then, the stream's own does.

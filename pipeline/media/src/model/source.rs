@@ -386,6 +386,7 @@ pub struct Subtitles {
     pub stream: Stream,
     pub label: Label,
     /// The track is extracted as ASS instead of WebVTT.
+    #[serde(default)]
     pub is_ass: bool,
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use vp_aws::s3::PAGE_KEYS;
 use vp_jobs::archive::{ArchivePart, ArchivePosition, Retention, Series, parse_part};
 use vp_jobs::records::JobResult;
-use vp_jobs::{JobId, Plan, keys};
+use vp_jobs::{JobId, PlanOutline, keys};
 use vp_transcode::Transcoder;
 use vp_transcode::archive::Archive;
 
@@ -173,8 +173,8 @@ impl Keeper {
         is_over: bool,
     ) -> Result<Retention, Error> {
         let Store { objects, results, .. } = &self.store;
-        let plan = objects.read_intact::<Plan>(results, &keys::plan(job)).await?;
-        let own = plan.as_ref().and_then(Plan::broadcast).map(|planned| planned.retention);
+        let plan = objects.read_intact::<PlanOutline>(results, &keys::plan(job)).await?;
+        let own = plan.as_ref().and_then(PlanOutline::broadcast).map(|planned| planned.retention);
         let own = own.unwrap_or_default();
 
         // The web app applies the owner's limit to the jobs that are over.

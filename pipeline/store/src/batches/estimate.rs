@@ -6,7 +6,7 @@
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
 use vp_jobs::records::{JobResult, State};
-use vp_jobs::{JobId, Plan, keys};
+use vp_jobs::{JobId, PlanOutline, keys};
 
 use super::records::Batch;
 use super::sampling::{Stratum, Total, extrapolate, stratify};
@@ -109,7 +109,7 @@ impl<'a> Sample<'a> {
 async fn read_measurement(store: &Store, id: &str, number: u64) -> Result<Measurement, Error> {
     let job = JobId::from_batch(id, number);
     let result = store.objects.read::<JobResult>(&store.results, &keys::result(&job)).await?;
-    let plan = store.objects.read::<Plan>(&store.results, &keys::plan(&job)).await?;
+    let plan = store.objects.read::<PlanOutline>(&store.results, &keys::plan(&job)).await?;
 
     match (result, plan.and_then(|plan| plan.sample_factor)) {
         (Some(result), Some(factor)) if result.state == State::Done => {

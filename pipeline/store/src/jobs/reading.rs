@@ -5,7 +5,7 @@ use serde::de::DeserializeOwned;
 use vp_aws::s3::{Listed, ObjectStore, StoreError};
 use vp_jobs::input::Upload;
 use vp_jobs::records::{Closed, JobResult, ReasonCode, Submitted};
-use vp_jobs::{JobId, Plan, keys};
+use vp_jobs::{JobId, PlanOutline, keys};
 
 use super::job::{Job, JobState, Records};
 use super::submission::identify;
@@ -55,7 +55,7 @@ async fn read_records(store: &Store, id: &JobId) -> Result<Records, StoreError> 
     let (listed, submitted, plan, result, mut closed) = tokio::try_join!(
         store.objects.list(&store.results, &prefix),
         read_submission(store, id),
-        read_record(store, keys::plan(id), |plan: &Plan| plan.job == *id),
+        read_record(store, keys::plan(id), |plan: &PlanOutline| plan.job == *id),
         read_record(store, keys::result(id), |result: &JobResult| result.job == *id),
         read_record(store, keys::closed(id), is_final),
     )?;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use vp_aws::s3::StoreError;
 use vp_jobs::archive::Series;
 use vp_jobs::records::{Closed, JobResult, State};
-use vp_jobs::{JobId, Plan, keys};
+use vp_jobs::{JobId, PlanOutline, keys};
 use vp_transcode::Transcoder;
 use vp_transcode::archive::Archive;
 
@@ -152,7 +152,7 @@ impl<'a> RowsReader<'a> {
     async fn find_output(&mut self) -> Result<Option<RowsOutput>, Error> {
         let Store { objects, results, .. } = self.store;
         if self.output.is_none()
-            && let Some(plan) = objects.read::<Plan>(results, &keys::plan(&self.job)).await?
+            && let Some(plan) = objects.read::<PlanOutline>(results, &keys::plan(&self.job)).await?
         {
             self.output = Some(choose_output(&plan, self.wanted_name.as_deref())?);
         }
@@ -242,7 +242,7 @@ impl<'a> RowsReader<'a> {
     }
 }
 
-fn choose_output(plan: &Plan, wanted_name: Option<&str>) -> Result<RowsOutput, Error> {
+fn choose_output(plan: &PlanOutline, wanted_name: Option<&str>) -> Result<RowsOutput, Error> {
     let outputs = plan.outputs.iter().filter(|output| output.kind == "rows");
     let names: Vec<&str> = outputs.map(|output| output.name.as_str()).collect();
     if names.is_empty() {

@@ -225,7 +225,7 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "properties": {
       "is_encoded": {"default": false, "type": "boolean"},
       "max_recording_s": {"default": 0.0, "format": "double", "type": "number"},
-      "part_s": {"format": "double", "type": "number"},
+      "part_s": {"default": 0.0, "format": "double", "type": "number"},
       "renditions": {"format": "uint", "minimum": 0, "type": "integer"},
       "retention": {"$ref": "#/$defs/Retention", "default": {}},
       "rows_lookahead_frames": {"default": 0, "format": "uint32", "minimum": 0, "type": "integer"},
@@ -239,7 +239,7 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       },
       "transform_lookahead_s": {"format": "double", "type": ["number", "null"]},
     },
-    "required": ["stream", "renditions", "part_s"],
+    "required": ["stream", "renditions"],
     "type": "object",
   },
   "PlannedExport": {
