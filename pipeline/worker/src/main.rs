@@ -89,9 +89,9 @@ async fn respond(transcoder: &Transcoder, line: &str) -> nix::Result<Outcome> {
 async fn run_task(transcoder: &Transcoder, request: &Request) -> nix::Result<Outcome> {
     // A batch's estimate multiplies the CPU time of a sample, but a worker unpacks only once.
     if request.plan.sample_factor.is_some() {
-        for function in request.plan.spec.recipe.functions.values() {
+        for (name, function) in &request.plan.spec.recipe.functions {
             // If this fails, the task tries again and reports why.
-            let _ = transcoder.unpack_function(function).await;
+            let _ = transcoder.unpack_function(name, function).await;
         }
     }
     cpu_time::measure(transcoder.run(request)).await

@@ -2,10 +2,10 @@
 
 use serde_json::json;
 use vp_store::Store;
-use vp_store::recipes::captions;
-use vp_transcode::archives::pack_speech;
+use vp_store::recipes::{captions, list_outdated};
+use vp_transcode::archives::{OutdatedPackages, pack_speech};
 
-use super::archives::follow_uploads;
+use super::archives::{follow_uploads, render_outdated};
 use crate::arguments::{CaptionsArguments, CaptionsCommand};
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
@@ -16,11 +16,14 @@ pub async fn run(context: &Context, screen: &Screen, arguments: CaptionsArgument
     let store = &context.store().await?;
     match arguments.command {
         CaptionsCommand::Show => {
-            show(screen, captions::read(store).await?.map(|record| record.model).as_deref())
+            let model = captions::read(store).await?.map(|record| record.model);
+            let mut outdated = list_outdated(store).await.unwrap_or_default();
+            outdated.retain(|packages| packages.function.is_none());
+            show(screen, model.as_deref(), &outdated)
         }
         CaptionsCommand::Off => {
             captions::turn_off(store).await?;
-            show(screen, None)
+            show(screen, None, &[])
         }
         CaptionsCommand::On { model } => {
             let work = Box::pin(turn_on(store, screen, &model));
@@ -29,11 +32,12 @@ pub async fn run(context: &Context, screen: &Screen, arguments: CaptionsArgument
     }
 }
 
-fn show(screen: &Screen, model: Option<&str>) -> Exit {
+fn show(screen: &Screen, model: Option<&str>, outdated: &[OutdatedPackages]) -> Exit {
     let text = match model {
         Some(model) => format!("captions are on, with {model}; the recipe `captions` makes them\n"),
         None => "captions are off; `vpctl captions on` turns them on\n".to_owned(),
     };
+    let text = text + &render_outdated(outdated, screen);
     view::show(screen, &json!({"is_on": model.is_some(), "model": model}), &text)
 }
 
@@ -46,5 +50,5 @@ async fn turn_on(store: &Store, screen: &Screen, model: &str) -> Exit {
     })?;
     let record = archives.describe(model).map_err(Failure::file(&archives.model))?;
     captions::turn_on(store, &record, &archives, &follow_uploads()).await?;
-    show(screen, Some(model))
+    show(screen, Some(model), &[])
 }

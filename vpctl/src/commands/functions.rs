@@ -6,12 +6,12 @@ use serde::Serialize;
 use serde_json::json;
 use vp_jobs::recipe::compute_function_version;
 use vp_media::model::function::{FUNCTION_NAME_RULE, is_function_name};
-use vp_store::recipes::{AddedFunction, add_function};
+use vp_store::recipes::{AddedFunction, add_function, list_outdated};
 use vp_store::{ClusterStore, Store};
 use vp_transcode::archives::{PackError, PackedFunction, pack_function};
 use vp_transcode::function::derive_name;
 
-use super::archives::follow_uploads;
+use super::archives::{follow_uploads, render_outdated};
 use super::recipes::abbreviate;
 use crate::arguments::{FunctionsArguments, FunctionsCommand};
 use crate::context::Context;
@@ -28,6 +28,8 @@ struct ListedFunction<'a> {
     has_rows: bool,
     has_transform: bool,
     recipes: Vec<String>,
+    /// It is unknown to somebody who cannot read the results bucket.
+    is_outdated: Option<bool>,
 }
 
 pub async fn run(context: &Context, screen: &Screen, arguments: FunctionsArguments) -> Exit {
@@ -53,6 +55,7 @@ pub async fn run(context: &Context, screen: &Screen, arguments: FunctionsArgumen
 
 async fn list(store: &Store, screen: &Screen) -> Exit {
     let catalog = ClusterStore::open(store)?.read_catalog().await?;
+    let outdated = list_outdated(store).await.ok();
     let mut rows = Vec::new();
     for (name, function) in &catalog.functions {
         rows.push(ListedFunction {
@@ -61,6 +64,9 @@ async fn list(store: &Store, screen: &Screen) -> Exit {
             has_rows: function.interface.has_rows,
             has_transform: function.interface.has_transform,
             recipes: catalog.list_recipes_with(name),
+            is_outdated: outdated.as_ref().map(|outdated| {
+                outdated.iter().any(|packages| packages.function.as_ref() == Some(name))
+            }),
         });
     }
     if rows.is_empty() {
@@ -76,7 +82,8 @@ async fn list(store: &Store, screen: &Screen) -> Exit {
             (false, _) => "transform",
         })
         .column("RECIPES", |row| row.recipes.join(", "));
-    view::show(screen, &rows, &table.render(screen))
+    let text = table.render(screen) + &render_outdated(&outdated.unwrap_or_default(), screen);
+    view::show(screen, &rows, &text)
 }
 
 fn choose_name(directory: &Path, name: Option<String>) -> Result<String, Failure> {

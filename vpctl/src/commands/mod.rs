@@ -107,8 +107,8 @@ async fn dispatch(arguments: Arguments, context: &Context, screen: &Screen) -> E
     let Arguments { context: flags, command, .. } = arguments;
     let cluster = || connect(context, &flags, screen);
     match command {
-        Command::Status { watch: false } => status::show(&cluster()?, screen).await,
-        Command::Status { watch: true } => status::watch(&cluster()?, screen).await,
+        Command::Status { watch: false } => status::show(context, &cluster()?, screen).await,
+        Command::Status { watch: true } => status::watch(context, &cluster()?, screen).await,
         Command::Nodes => status::list_nodes(&cluster()?, screen).await,
         Command::Roles => status::list_roles(&cluster()?, screen).await,
         Command::Events { follow, after } => events::run(&cluster()?, screen, follow, after).await,

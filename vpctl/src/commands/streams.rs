@@ -8,6 +8,7 @@ use vp_jobs::archive::Retention;
 use vp_jobs::input::Interval;
 use vp_store::archive::{self, Start, StreamRows};
 use vp_store::jobs::RowsPage;
+use vp_store::recipes::refuse_outdated;
 use vp_store::web::streams::{Notice, StreamSummary, StreamWithKey};
 use vp_store::{Listing, Store};
 
@@ -31,6 +32,11 @@ pub async fn run(context: &Context, screen: &Screen, arguments: StreamsArguments
 
     match arguments.command {
         StreamsCommand::Create(options) => {
+            if let Some(recipe) = &options.recipe
+                && let Ok(store) = context.store().await
+            {
+                refuse_outdated(&store, recipe).await?;
+            }
             show_key(screen, &web.create_stream(owner, options).await?)
         }
         StreamsCommand::List => show_list(screen, web.list_streams(owner).await?),

@@ -24,6 +24,13 @@ fn leader(health: Health) -> FakeCoordinator {
     FakeCoordinator { status, ..Default::default() }
 }
 
+/// Starts a healthy leader, and returns the options that reach it.
+pub fn serve_healthy() -> [String; 4] {
+    let (address, _) = serve(leader(Health::Healthy));
+    let certificate = TRUST.certificates.path().join("valid").display().to_string();
+    ["--coordinators".to_owned(), address, "--certificate".to_owned(), certificate]
+}
+
 fn vpctl(coordinators: &str, arguments: &str) -> Command {
     vpctl_as("valid", coordinators, arguments)
 }

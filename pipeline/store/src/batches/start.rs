@@ -11,7 +11,7 @@ use super::status::{self, BatchState, Status};
 use super::storage;
 use crate::error::Error;
 use crate::listing::{Damaged, Listing};
-use crate::recipes::captions;
+use crate::recipes::{captions, refuse_outdated};
 use crate::store::{ClusterStore, Store};
 
 /// A batch of which nothing is stored yet.
@@ -132,6 +132,7 @@ async fn draft_batch(
         let problem = format!("recipe {name} makes captions, but they are off");
         return Err(Error::refused(problem, "`vpctl captions on`"));
     }
+    refuse_outdated(store, name).await?;
 
     Ok(Batch {
         id: String::new(),

@@ -7,9 +7,10 @@ use serde::Serialize;
 use vp_aws::s3::StoreError;
 use vp_jobs::keys;
 use vp_jobs::recipe::compute_function_version;
-use vp_transcode::archives::PackedFunction;
+use vp_transcode::archives::{PYTHON_VERSION, PackedFunction};
 
 use super::catalog::Change;
+use super::outdated::write_note;
 use crate::error::Error;
 use crate::store::{ClusterStore, Store};
 
@@ -43,6 +44,7 @@ pub async fn add_function(
     // The archives come first, so that no job can get a version whose files are missing.
     let key = keys::function_archive(&function.packages_sha256);
     let packages_bytes = upload(store, &packed.packages, &key, "packages", progress).await?;
+    write_note(store, &key, PYTHON_VERSION).await?;
     let key = keys::function_archive(&function.code_sha256);
     let files_bytes = upload(store, &packed.code, &key, "files", progress).await?;
 

@@ -4,9 +4,10 @@ use serde_json::json;
 use vp_aws::s3::StoreError;
 use vp_jobs::keys;
 use vp_jobs::records::Captions;
-use vp_transcode::archives::SpeechArchives;
+use vp_transcode::archives::{PYTHON_VERSION, SpeechArchives};
 
 use super::archives::{UploadProgress, upload};
+use super::outdated::write_note;
 use crate::store::Store;
 
 /// Returns `None` while captions are off.
@@ -27,6 +28,7 @@ pub async fn turn_on(
 ) -> Result<(), StoreError> {
     let runtime_key = keys::speech_archive(&captions.runtime_sha256);
     upload(store, &archives.runtime, &runtime_key, "runtime", progress).await?;
+    write_note(store, &runtime_key, PYTHON_VERSION).await?;
     let model_key = keys::speech_archive(&captions.model_sha256);
     upload(store, &archives.model, &model_key, "model", progress).await?;
 

@@ -15,6 +15,7 @@ use vp_jobs::{hash, keys};
 use vp_media::model::function::Function;
 use vp_sandbox::ReadOnly;
 
+use super::outdated::{OutdatedPackages, find_python_version};
 use crate::activity::wait_for_hang;
 use crate::environment::{Entry, Environment};
 use crate::failure::Failure;
@@ -45,10 +46,24 @@ impl Transcoder {
     /// Fetches a function's archives, unless this machine has them.
     ///
     /// # Errors
-    /// An archive is missing or damaged, the store is unavailable, or the disk is full.
-    pub async fn unpack_function(&self, function: &Function) -> Result<Environment, Failure> {
+    /// An archive is missing, damaged or outdated, the store is unavailable, or the disk is full.
+    pub async fn unpack_function(
+        &self,
+        name: &str,
+        function: &Function,
+    ) -> Result<Environment, Failure> {
         let Function { packages_sha256, code_sha256, .. } = function;
         let environment = self.unpack(keys::function_archive, packages_sha256, code_sha256).await?;
+
+        let python = find_python_version(&self.cache.join(packages_sha256));
+        if let Some(outdated) =
+            python.and_then(|python| OutdatedPackages::from_function(name, python))
+        {
+            return Err(Failure::Function {
+                reason: outdated.describe_for_owner(),
+                traceback: None,
+            });
+        }
         environment.ok_or_else(|| {
             let reason =
                 "The files of the function were deleted. Ask the operator to add it again.";
@@ -57,8 +72,15 @@ impl Transcoder {
     }
 
     pub(crate) async fn unpack_speech(&self, captions: &Captions) -> Result<Environment, Failure> {
-        let Captions { runtime_sha256, model_sha256, .. } = captions;
+        let Captions { runtime_sha256, model_sha256, model, .. } = captions;
         let environment = self.unpack(keys::speech_archive, runtime_sha256, model_sha256).await?;
+
+        let python = find_python_version(&self.cache.join(runtime_sha256));
+        if let Some(outdated) =
+            python.and_then(|python| OutdatedPackages::from_captions(model, python))
+        {
+            return Err(Failure::bad_video(outdated.describe_for_owner()));
+        }
         environment.ok_or_else(|| Failure::bad_video("They were turned off meanwhile."))
     }
 
@@ -218,6 +240,35 @@ mod tests {
 
         let evicted = names.iter().filter(|name| !cache.path().join(name).exists());
         assert_eq!(Vec::from_iter(evicted), [&names[2]]);
+    }
+
+    #[tokio::test]
+    async fn packages_for_another_python_are_refused_before_they_run() {
+        let directory = tempfile::tempdir().unwrap();
+        let store = Arc::new(DirectoryStore::new(directory.path()));
+        let transcoder =
+            Transcoder { cache: directory.path().join("cache"), ..Transcoder::new(store) };
+        let sha256 = hash::digest(b"packages");
+        let modules = transcoder.cache.join(&sha256).join("numpy/linalg");
+        fs::create_dir_all(&modules).unwrap();
+        fs::write(modules.join("_umath_linalg.cpython-311-x86_64-linux-gnu.so"), "").unwrap();
+
+        let function = Function {
+            code_sha256: sha256.clone(),
+            packages_sha256: sha256.clone(),
+            interface: Default::default(),
+        };
+        let failure = transcoder.unpack_function("blur", &function).await.unwrap_err().to_string();
+        assert!(failure.starts_with("The function blur was packed for Python 3.11"), "{failure}");
+
+        let captions = Captions {
+            model: "tiny".to_owned(),
+            model_sha256: sha256.clone(),
+            model_bytes: 0,
+            runtime_sha256: sha256,
+        };
+        let failure = transcoder.unpack_speech(&captions).await.unwrap_err().to_string();
+        assert!(failure.contains("captions was packed for Python 3.11"), "{failure}");
     }
 
     #[tokio::test]

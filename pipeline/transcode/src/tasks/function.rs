@@ -66,7 +66,7 @@ pub async fn run_pass(
         }
     }
 
-    let environment = attempt.transcoder.unpack_function(&step.function).await?;
+    let environment = attempt.transcoder.unpack_function(&step.name, &step.function).await?;
     let runner = Runner::start(&attempt.tools, environment, key, step)?;
     Box::pin(run_in(runner, attempt, decoder, step, position)).await
 }

@@ -183,7 +183,10 @@ fn report_results(
 /// Returns the current version of a recipe, and refuses one that the cluster cannot use.
 async fn pin_recipe(store: &Store, name: &str) -> Result<Option<String>, Failure> {
     match recipes::find_version(store, name).await {
-        Ok(version) => Ok(Some(version)),
+        Ok(version) => {
+            vp_store::recipes::refuse_outdated(store, name).await?;
+            Ok(Some(version))
+        }
         Err(unusable @ (Failure::Usage(_) | Failure::Refused(_))) => Err(unusable),
         // Uploaders may have no access to the cluster bucket, so `ingest` then finds the version.
         Err(_) => Ok(None),
