@@ -29,8 +29,9 @@ impl Confinement {
         ensure!(
             env::var_os(OPT_IN_VARIABLE).is_some_and(|value| value == "1"),
             "Landlock is not available, so a malicious video or function could read and change \
-             your files. docs/start/computers.md says how to get it. To process only files that \
-             you trust, on your own computer, run: export {OPT_IN_VARIABLE}=1"
+             your files. It needs Linux 5.13 or newer with `landlock` in the boot option `lsm`, \
+             and in a container a runtime that allows it. To process only files that you trust, \
+             on your own computer, run: export {OPT_IN_VARIABLE}=1"
         );
         Ok(Self::WithoutLandlock)
     }

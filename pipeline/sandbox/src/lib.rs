@@ -4,7 +4,7 @@
 //! ```text
 //! user          root becomes `nobody`
 //! environment   empty, so it has no credentials
-//! Landlock      it reads the system's binaries and libraries, and writes files in one directory
+//! Landlock      it reads the system's files and its own libraries, and writes in one directory
 //! seccomp       only what a decoder needs: no sockets, no new processes, no signals
 //! ```
 //!
@@ -12,18 +12,19 @@
 //! can tell a crash from a bad video. None of this needs privileges or user namespaces.
 
 mod confinement;
+mod launch;
+mod libraries;
+mod read_only;
 mod system_calls;
 
 use std::fs::File;
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
-use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Arc;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use landlock::{
     ABI, Access, AccessFs, CompatLevel, Compatible, PathBeneath, Ruleset, RulesetAttr,
     RulesetCreated, RulesetCreatedAttr, path_beneath_rules,
@@ -39,10 +40,13 @@ use vp_common::files::change_owner;
 use vp_common::process::{NOBODY, find_binary};
 
 pub use crate::confinement::{Confinement, OPT_IN_VARIABLE, has_landlock};
+use crate::launch::Launch;
+use crate::libraries::SYSTEM_DIRECTORIES;
+pub use crate::read_only::ReadOnly;
 pub use crate::system_calls::Profile;
 
-/// The dynamic linker and the shared libraries read these paths.
-const SYSTEM_PATHS: [&str; 5] = ["/usr", "/lib", "/lib64", "/etc/ld.so.cache", "/dev/urandom"];
+/// The dynamic linker and the shared libraries read these.
+const SYSTEM_FILES: [&str; 2] = ["/etc/ld.so.cache", "/dev/urandom"];
 const PYTHON_PATHS: [&str; 4] = [
     // Numerical libraries choose their code by these.
     "/proc/cpuinfo",
@@ -62,28 +66,9 @@ const RECEIVER_MEMORY_BYTES: u64 = 192 << 20;
 /// If the caller is root, `directory` and its content are given to `nobody`.
 ///
 /// # Errors
-/// The binary or the directory is missing, `nobody` cannot reach the binary, or
-/// [`Confinement::check`] fails.
+/// The binary or the directory is missing, or [`Confinement::check`] fails.
 pub fn command(binary: &str, directory: &Path) -> anyhow::Result<Command> {
     build_command(binary, Profile::Plain, directory, None)
-}
-
-/// A file or directory outside its own that a confined process may read.
-#[derive(Clone, Debug)]
-pub struct ReadOnly(Arc<File>);
-
-impl ReadOnly {
-    /// # Errors
-    /// The caller cannot read `path`.
-    pub fn open(path: &Path) -> io::Result<Self> {
-        Ok(Self(Arc::new(File::open(path)?)))
-    }
-
-    /// Where both the caller and the confined process find it. The path leads through an inherited
-    /// descriptor, because `nobody` may be unable to search the directories above it.
-    pub fn path(&self) -> PathBuf {
-        format!("/proc/self/fd/{}", self.0.as_raw_fd()).into()
-    }
 }
 
 /// Works like [`command`], but the process can also read `shared`, and has this profile.
@@ -96,7 +81,7 @@ pub fn command_reading(
     directory: &Path,
     shared: &ReadOnly,
 ) -> anyhow::Result<Command> {
-    build_command(binary, profile, directory, Some(Arc::clone(&shared.0)))
+    build_command(binary, profile, directory, Some(shared))
 }
 
 /// Builds a command for the receiver of a live stream, which has limited memory and no directory.
@@ -105,7 +90,7 @@ pub fn command_reading(
 /// # Errors
 /// [`Confinement::check`] fails.
 pub fn receiver_command(binary: &ReadOnly, profile: Profile) -> anyhow::Result<Command> {
-    let mut command = confine(&binary.path(), profile, None, Some(Arc::clone(&binary.0)))?;
+    let mut command = confine(Launch::new(&binary.path()), profile, None, Some(binary))?;
     // The allocator would otherwise reserve 64 MiB of addresses for each thread.
     command.env("MALLOC_ARENA_MAX", "1");
 
@@ -147,52 +132,40 @@ fn build_command(
     binary: &str,
     profile: Profile,
     directory: &Path,
-    shared: Option<Arc<File>>,
+    shared: Option<&ReadOnly>,
 ) -> anyhow::Result<Command> {
     let path = find_binary(binary).with_context(|| format!("{binary} is not installed"))?;
     let working_directory =
         File::open(directory).with_context(|| format!("opening {}", directory.display()))?;
-    let command = confine(&path, profile, Some(working_directory), shared)?;
+    let launch = Launch::with_libraries(&path, profile)
+        .with_context(|| format!("opening {} and its libraries", path.display()))?;
+    let command = confine(launch, profile, Some(working_directory), shared)?;
 
     if geteuid().is_root() {
-        require_public(&path)?;
         change_owner(directory, NOBODY, NOBODY)
             .with_context(|| format!("changing the owner of {}", directory.display()))?;
     }
     Ok(command)
 }
 
-/// Explains in advance what would otherwise fail with only "Permission denied".
-fn require_public(binary: &Path) -> anyhow::Result<()> {
-    for directory in binary.ancestors().skip(1) {
-        let is_searchable = directory.metadata()?.mode() & libc::S_IXOTH != 0;
-        ensure!(
-            is_searchable,
-            "root runs {} as nobody, who cannot enter {}; install it in /usr/local",
-            binary.display(),
-            directory.display()
-        );
-    }
-    Ok(())
-}
-
 fn confine(
-    binary: &Path,
+    launch: Launch,
     profile: Profile,
     directory: Option<File>,
-    shared: Option<Arc<File>>,
+    shared: Option<&ReadOnly>,
 ) -> anyhow::Result<Command> {
+    let Launch { mut command, readable, mut inherited } = launch;
+    inherited.extend(shared.cloned());
+
     let ruleset = match Confinement::check()? {
         Confinement::Complete => {
-            let ruleset = build_ruleset(binary, profile, directory.as_ref(), shared.as_deref());
+            let ruleset = build_ruleset(readable, profile, directory.as_ref(), shared);
             Some(ruleset.context("building the Landlock rules")?)
         }
         Confinement::WithoutLandlock => None,
     };
     let filter = system_calls::build_filter(profile).context("building the seccomp filter")?;
 
-    let mut command = Command::new(binary);
-    command.env_clear();
     if geteuid().is_root() {
         command.uid(NOBODY).gid(NOBODY);
     }
@@ -204,8 +177,8 @@ fn confine(
         // gVisor reads the end of the range as a signed number.
         // SAFETY: this only marks descriptors, so that the process inherits no file or socket.
         Errno::result(unsafe { libc::syscall(SYS_close_range, 3, i32::MAX, CLOSE_RANGE_CLOEXEC) })?;
-        if let Some(shared) = &shared {
-            fcntl(shared, FcntlArg::F_SETFD(FdFlag::empty()))?;
+        for file in &inherited {
+            fcntl(file, FcntlArg::F_SETFD(FdFlag::empty()))?;
         }
         // This must come after the change of the user, which clears the setting.
         prctl::set_pdeathsig(Signal::SIGKILL)?;
@@ -222,15 +195,12 @@ fn confine(
 
 /// Builds the Landlock rules, which say what the process may do with which files.
 fn build_ruleset(
-    binary: &Path,
+    mut readable: Vec<PathBuf>,
     profile: Profile,
     directory: Option<&File>,
-    shared: Option<&File>,
+    shared: Option<&ReadOnly>,
 ) -> Result<RulesetCreated, landlock::RulesetError> {
-    let mut readable = SYSTEM_PATHS.map(PathBuf::from).to_vec();
-    readable.push(binary.to_owned());
-    // A binary outside /usr has its libraries in PREFIX/lib.
-    readable.extend(binary.ancestors().nth(2).map(|prefix| prefix.join("lib")));
+    readable.extend(SYSTEM_DIRECTORIES.iter().chain(&SYSTEM_FILES).map(PathBuf::from));
 
     // Links and pipes are not allowed, because the caller reads the outputs with its own rights.
     let mut writable = AccessFs::ReadFile
@@ -243,8 +213,9 @@ fn build_ruleset(
         readable.extend(PYTHON_PATHS.map(PathBuf::from));
         writable |= AccessFs::MakeDir | AccessFs::RemoveDir | AccessFs::Refer;
     }
-    let directory = directory.map(|directory| PathBeneath::new(directory, writable));
-    let shared = shared.map(|shared| PathBeneath::new(shared, AccessFs::from_read(ABI::V1)));
+    let directory = directory.map(|directory| PathBeneath::new(directory.as_fd(), writable));
+    let shared =
+        shared.map(|shared| PathBeneath::new(shared.as_fd(), AccessFs::from_read(ABI::V1)));
 
     Ruleset::default()
         .set_compatibility(CompatLevel::HardRequirement)

@@ -47,6 +47,8 @@ const ALLOWED: &[c_long] = &[
 const ALLOWED_ON_ARCHITECTURE: &[c_long] = &[
     libc::SYS_arch_prctl, libc::SYS_access, libc::SYS_readlink, libc::SYS_rename,
     libc::SYS_unlink, libc::SYS_poll, libc::SYS_stat, libc::SYS_lstat,
+    // Static builds often have musl, which prefers this to `openat`.
+    libc::SYS_open,
 ];
 #[cfg(not(target_arch = "x86_64"))]
 const ALLOWED_ON_ARCHITECTURE: &[c_long] = &[];

@@ -4,7 +4,7 @@ use std::env;
 use std::fs::{self, Permissions};
 use std::net::TcpListener;
 use std::os::unix::{fs::PermissionsExt, process::ExitStatusExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use nix::fcntl::{FcntlArg, fcntl};
@@ -164,14 +164,87 @@ fn a_missing_binary_is_named() {
     assert!(error.ends_with("ffprobe is not installed"), "{error}");
 }
 
+/// Installs `linked.c` as `bin/ffmpeg` in a home directory, with its libraries in the home itself.
+/// The directory `homes` gets this mode.
+fn create_home(homes: &TempDir, mode: u32, linker_options: &[&str]) -> PathBuf {
+    fs::set_permissions(homes, Permissions::from_mode(mode)).expect("a mode");
+    let home = homes.path().join("Tom's (home)");
+    for directory in ["bin", "lib", "task"] {
+        fs::create_dir_all(home.join(directory)).expect("a directory");
+    }
+    for file in ["secret", "lib/secret"] {
+        fs::write(home.join(file), "key").expect("a file");
+    }
+
+    let compile = |options: &[&str]| {
+        let mut compiler = Command::new("cc");
+        compiler.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/linked.c"));
+        compiler.args(options).args(linker_options).current_dir(&home);
+        assert!(compiler.status().expect("a C compiler").success());
+    };
+    for library in ["libcodec.so", "libplugin.so.1"] {
+        compile(&["-DLIBRARY", "-shared", "-fPIC", "-o", library]);
+    }
+    compile(&["-o", "bin/ffmpeg", "-L.", "-lcodec"]);
+    home
+}
+
+#[track_caller]
+fn assert_reads_only_libraries(home: &Path) {
+    let mut command = confine(home, "ffmpeg").expect("a command");
+    command.args(["/etc/ld.so.cache", "../secret", "../lib/secret", ".."]);
+    let output = command.output().expect("it starts");
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "1 1 0 0 0", "{output:?}");
+}
+
+/// If the tests run as root, the second mode hides the home from `nobody`.
+const HOME_MODES: [u32; 2] = [0o755, 0o700];
+
 #[test]
-#[ignore = "needs root: run make test"]
-fn as_root_a_directory_that_hides_the_binary_from_nobody_is_named() {
-    let root = create_root();
-    let directory = root.path().join("bin");
-    fs::set_permissions(&directory, Permissions::from_mode(0o700)).unwrap();
+fn with_landlock_a_binary_in_a_home_directory_reads_its_libraries_and_nothing_beside_them() {
+    for mode in HOME_MODES {
+        let homes = tempfile::tempdir().unwrap();
+        let home = create_home(&homes, mode, &["-Wl,--disable-new-dtags,-rpath,$ORIGIN/.."]);
+        assert_reads_only_libraries(&home);
+    }
+}
 
-    let error = confine(root.path(), "ffmpeg").unwrap_err().to_string();
+#[test]
+fn with_landlock_a_binary_finds_its_libraries_through_the_callers_search_path() {
+    const NAME: &str = "with_landlock_a_binary_finds_its_libraries_through_the_callers_search_path";
+    if let Some(home) = env::var_os("VP_TEST_HOME") {
+        return assert_reads_only_libraries(Path::new(&home));
+    }
 
-    assert!(error.contains(&format!("cannot enter {};", directory.display())), "{error}");
+    let homes = tempfile::tempdir().unwrap();
+    let home = create_home(&homes, 0o755, &[]);
+    let mut this_test = Command::new(env::current_exe().unwrap());
+    this_test.args(["--exact", NAME]).env("VP_TEST_HOME", &home);
+    let output = this_test.env("LD_LIBRARY_PATH", &home).output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stdout).contains("1 passed"), "{output:?}");
+}
+
+#[test]
+fn with_landlock_a_python_in_a_home_directory_reads_its_standard_library() {
+    for mode in HOME_MODES {
+        let homes = tempfile::tempdir().unwrap();
+        let home = create_home(&homes, mode, &[]);
+        let prefix = home.join("python");
+        fs::create_dir_all(prefix.join("lib")).unwrap();
+        fs::create_dir(prefix.join("bin")).unwrap();
+        fs::write(prefix.join("lib/os.py"), "").unwrap();
+        let python = prefix.join("bin/python");
+        assert!(Command::new("cp").arg("/bin/sh").arg(&python).status().unwrap().success());
+
+        let can_read = |name: &str| {
+            let task = home.join("task");
+            let shared = ReadOnly::open(&task).unwrap();
+            let binary = python.to_str().unwrap();
+            let mut command =
+                vp_sandbox::command_reading(binary, Profile::Python, &task, &shared).unwrap();
+            command.args(["-c", r#"exec <"${PYTHONHOME:-$0}/$1""#]).arg(&prefix).arg(name);
+            command.output().unwrap().status.success()
+        };
+        assert_eq!(["lib/os.py", "../secret"].map(can_read), [true, false]);
+    }
 }
