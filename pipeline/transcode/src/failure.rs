@@ -8,6 +8,8 @@ use vp_jobs::tasks::{Outcome, TaskState};
 use vp_media::model::time::format_duration;
 use vp_media::{BadVideo, MediaError};
 
+use crate::ffmpeg::UnfitFfmpeg;
+
 /// Why work has ended without a result. The variant decides whether it is tried again.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
@@ -112,6 +114,12 @@ impl From<MediaError> for Failure {
             MediaError::Io(error) => error.into(),
             MediaError::Bad(error) => error.into(),
         }
+    }
+}
+
+impl From<UnfitFfmpeg> for Failure {
+    fn from(error: UnfitFfmpeg) -> Self {
+        Self::bad_video(error.to_string())
     }
 }
 

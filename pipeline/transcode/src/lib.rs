@@ -8,6 +8,7 @@
 //! archive    reads the archive of a broadcast                   called by tasks and `vp-store`
 //! tasks      runs one task of a job                             called by `vp-worker`
 //! canary     checks that the machine can transcode              called by `vp-worker`
+//! ffmpeg     checks the user's own ffmpeg                       called by `vp-transcode`
 //! local      plans a file, and runs all its tasks               called by `vp-transcode`
 //! ```
 //!
@@ -21,8 +22,10 @@ pub mod cli;
 mod edits;
 mod environment;
 mod failure;
+pub mod ffmpeg;
 pub mod ffprobe;
 pub mod function;
+pub mod installation;
 pub mod live;
 pub mod local;
 pub mod planning;

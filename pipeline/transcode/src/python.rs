@@ -3,24 +3,28 @@
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
+use crate::installation;
+
 /// Packages are compiled for one version, so this must be that of the machine image.
 const PYTHON: &str = "python3.14";
 
 #[derive(Debug, thiserror::Error)]
-#[error("cannot run {PYTHON}; install it, or run `make build` and add {CLONE_DIRECTORY} to PATH")]
+#[error(
+    "captions and functions need {PYTHON} in PATH, but it is missing or does not run. Install it, \
+     for example with: uv python install 3.14"
+)]
 pub struct MissingPython;
 
-const CLONE_DIRECTORY: &str = "build/components/python/bin";
-
-/// Returns the path of the interpreter itself, because what is in `PATH` may be the script of a
-/// version manager, which cannot run in the sandbox.
+/// Prefers the Python of a clone or of the package to that in `PATH`. Returns the path of the
+/// interpreter itself, because a version manager's script cannot run in the sandbox.
 pub(crate) fn find_python() -> Result<&'static str, MissingPython> {
     static EXECUTABLE: OnceLock<String> = OnceLock::new();
     if let Some(executable) = EXECUTABLE.get() {
         return Ok(executable);
     }
 
-    let mut python = Command::new(PYTHON);
+    let bundled = installation::find(&format!("build/components/python/bin/{PYTHON}"));
+    let mut python = Command::new(bundled.unwrap_or_else(|| PYTHON.into()));
     python.args(["-I", "-S", "-c", "import sys; print(sys.executable, end='')"]);
     let output = python.stdin(Stdio::null()).output().map_err(|_| MissingPython)?;
     if !output.status.success() {

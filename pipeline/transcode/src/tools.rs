@@ -19,6 +19,7 @@ use vp_media::model::time::format_duration;
 
 use crate::activity::{Meter, SAMPLE_INTERVAL, wait_for_hang};
 use crate::failure::Failure;
+use crate::ffmpeg;
 use crate::scratch::Scratch;
 
 /// These options only choose what is printed. `level` puts a tag such as `[error]` on each line.
@@ -226,10 +227,12 @@ impl Tools {
     /// Runs ffmpeg with `stdin` as its descriptor 0. The caller must run the watchdog.
     pub async fn run_ffmpeg_with(
         &self,
-        mut arguments: Vec<String>,
+        arguments: Vec<String>,
         stdin: Stdio,
         position: &Cell<Position>,
     ) -> Result<Exit, Failure> {
+        let mut arguments = ffmpeg::adapt(arguments);
+        ffmpeg::require_components([&arguments])?;
         if arguments.iter().any(|word| compatibility::find_required_version(word).is_some()) {
             let version = Box::pin(self.find_ffmpeg_version()).await?;
             arguments = compatibility::remove_newer_options(arguments, version);

@@ -25,11 +25,12 @@ pub enum Matrix {
 }
 
 impl Matrix {
+    pub(crate) const ALL: [Self; 6] =
+        [Self::Bt709, Self::Fcc, Self::Bt470bg, Self::Smpte170m, Self::Smpte240m, Self::Bt2020Nc];
+
     /// Looks up a matrix by its [`name`](Self::name).
     pub(crate) fn from_name(name: &str) -> Option<Self> {
-        use Matrix::*;
-        let matrices = [Bt709, Fcc, Bt470bg, Smpte170m, Smpte240m, Bt2020Nc];
-        matrices.into_iter().find(|matrix| matrix.name() == name)
+        Self::ALL.into_iter().find(|matrix| matrix.name() == name)
     }
 
     /// Returns the name that ffprobe prints and that ffmpeg accepts as a colour tag.
@@ -78,7 +79,8 @@ pub enum Transfer {
 /// A tag for the matrix coefficients that ffmpeg 7 refuses, so that it must be removed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RefusedMatrix {
-    /// The scaler refuses it, as it does YCgCo.
+    /// The scaler refuses it, as it does YCgCo. That of ffmpeg 8 also refuses reserved primaries,
+    /// and a reserved or logarithmic transfer function.
     Unsupported,
     /// No filter graph accepts the value "reserved", which some phones write.
     Reserved { codec: String },

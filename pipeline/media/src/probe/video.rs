@@ -147,10 +147,15 @@ fn describe_colours(stream: &StreamHeader, size: Size) -> Colours {
 
 fn find_refused_matrix(stream: &StreamHeader) -> Option<RefusedMatrix> {
     let reserved = RefusedMatrix::Reserved { codec: stream.codec_name.clone() };
+    let has_refused_curve =
+        matches!(stream.color_transfer.as_str(), "reserved" | "log100" | "log316" | "vlog");
     match stream.color_space.as_str() {
         "reserved" => Some(reserved),
         // Each frame of ProRes has a tag of its own, which ffprobe does not read.
         "" | "unknown" if stream.codec_name == "prores" => Some(reserved),
+        _ if has_refused_curve || stream.color_primaries == "reserved" => {
+            Some(RefusedMatrix::Unsupported)
+        }
         "" | "unknown" | "gbr" => None,
         name => Matrix::from_name(name).is_none().then_some(RefusedMatrix::Unsupported),
     }

@@ -23,8 +23,8 @@ Exit codes: 0 done, 1 failed, 64 wrong arguments or recipe, 130 interrupted.";
 /// Transcode a video on this computer, without a cluster
 ///
 /// It runs the same plan, tasks and sandbox as a cluster, so with the same ffmpeg it writes the
-/// same bytes. It needs ffmpeg, ffprobe and a kernel with Landlock. Captions and functions also
-/// need Python.
+/// same bytes. It needs ffmpeg and ffprobe 5.1 or newer, and a kernel with Landlock. Captions and
+/// functions also need Python.
 #[derive(Debug, Parser)]
 #[command(name = "vp-transcode", version, after_help = AFTER_HELP)]
 pub struct Arguments {
@@ -40,7 +40,7 @@ pub enum Command {
     /// Split a video into chunks, transcode them on all cores, and write a recipe's outputs
     #[command(after_help = AFTER_HELP)]
     Run(Box<RunArguments>),
-    /// List the recipes in pipeline/recipes, or in the directory $VP_RECIPES
+    /// List the recipes that come with vp, or those in the directory $VP_RECIPES
     Recipes,
 }
 

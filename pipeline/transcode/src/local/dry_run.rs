@@ -8,6 +8,7 @@ use vp_media::model::renditions::Renditions;
 use vp_media::model::task::{JobSpec, Work};
 
 use crate::failure::Failure;
+use crate::ffmpeg;
 use crate::planning::Job;
 use crate::upload::choose_file_name;
 
@@ -53,10 +54,19 @@ pub fn describe_tasks(job: &Job) -> Result<Vec<TaskDescription>, Failure> {
         commands: commands
             .iter()
             .flat_map(|commands| list_ffmpeg_runs(commands, &task.work, &file))
-            .map(|arguments| [vec!["ffmpeg".to_owned()], arguments].concat())
+            .map(|arguments| [vec!["ffmpeg".to_owned()], ffmpeg::adapt(arguments)].concat())
             .collect(),
     };
     Ok(tasks.into_iter().map(describe).collect())
+}
+
+/// Checks in advance that the build that [`ffmpeg::inspect`] has found can run a job.
+///
+/// # Errors
+/// It lacks a filter or an encoder, or the job's plan is damaged.
+pub fn check_commands(job: &Job) -> Result<(), Failure> {
+    let tasks = describe_tasks(job)?;
+    Ok(ffmpeg::require_components(tasks.iter().flat_map(|task| &task.commands))?)
 }
 
 /// Returns the arguments of each ffmpeg that a task starts.

@@ -5,5 +5,5 @@ mod dry_run;
 mod runner;
 
 pub use self::directory_store::DirectoryStore;
-pub use self::dry_run::{TaskDescription, describe_tasks};
+pub use self::dry_run::{TaskDescription, check_commands, describe_tasks};
 pub use self::runner::{Event, Runner, TaskFailure};

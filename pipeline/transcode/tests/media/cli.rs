@@ -18,7 +18,7 @@ use crate::player::probe_packets;
 const CHUNKED: &str = "LONG_VIDEO LONG_AUDIO X264 -g 50";
 
 /// The command works in the fixture's directory, and keeps its temporary files in `tmp` there.
-fn build_command(fixture: &Fixture, arguments: &[&str]) -> Command {
+pub fn build_command(fixture: &Fixture, arguments: &[&str]) -> Command {
     fs::create_dir_all(fixture.path("tmp")).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_vp-transcode"));
     command.args(arguments).current_dir(fixture.path("")).env("TMPDIR", fixture.path("tmp"));
@@ -36,7 +36,7 @@ pub fn run_for_json(fixture: &Fixture, arguments: &[&str]) -> Value {
 }
 
 #[track_caller]
-fn assert_exit(output: &Output, code: i32, message: &str) {
+pub fn assert_exit(output: &Output, code: i32, message: &str) {
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(code), "{stderr}");
     assert!(stderr.contains(message), "{stderr}");
@@ -187,12 +187,6 @@ fn a_closed_standard_error_does_not_change_the_exit_code() {
     let fixture = Fixture::new();
     let status = build_command(&fixture, &["run", "gone.mp4"]).stderr(writer).status().unwrap();
     assert_eq!(status.code(), Some(64));
-}
-
-#[test]
-fn the_shipped_recipes_are_found_from_any_directory() {
-    let recipes = run_for_json(&Fixture::new(), &["recipes"]);
-    assert!(recipes.as_array().unwrap().iter().any(|recipe| recipe["name"] == "hls"), "{recipes}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Tests colour tags that ffmpeg 7 refuses. Most of these faults show only with the image's ffmpeg.
+//! Tests colour tags that ffmpeg 7 or 8 refuses. Most of these faults do not show with ffmpeg 5.
 
 use std::fs;
 use std::path::Path;
@@ -40,6 +40,8 @@ async fn slow_reserved_colour_tags_are_ignored_in_any_codec() {
         ("clip.ts", &format!("-c:v mpeg2video -bsf:v mpeg2_metadata={RESERVED}")),
         ("clip.webm", "-c:v libvpx-vp9 -bsf:v vp9_metadata=color_space=6"),
         ("clip.mp4", "-c:v libsvtav1 -bsf:v av1_metadata=matrix_coefficients=3"),
+        ("clip.mp4", "X264 -bsf:v h264_metadata=colour_primaries=3"),
+        ("clip.mp4", "X264 -bsf:v h264_metadata=transfer_characteristics=9"),
         // These mean RGB, YCgCo and ICtCp.
         ("clip.mp4", "X264 -bsf:v h264_metadata=matrix_coefficients=0"),
         ("clip.mp4", "X264 -bsf:v h264_metadata=matrix_coefficients=8"),

@@ -5,6 +5,7 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
+use vp_common::process::find_binary;
 use vp_jobs::tasks::{Finished, Outcome, Task, TaskState};
 use vp_jobs::{Plan, Recipe, hash};
 use vp_media::model::warning::WarningCode;
@@ -112,6 +113,11 @@ impl Fixture {
 
     /// Plans a new job. A refusal is returned as the failure of a task named `plan`.
     pub async fn plan_with(&self, clip: &Path, recipe: Recipe) -> Result<Job, TaskFailure> {
+        // A cluster takes the system's ffmpeg as it is, and only `vp-transcode` runs any other.
+        if find_binary("ffmpeg").is_some_and(|path| !path.starts_with("/usr/bin")) {
+            vp_transcode::ffmpeg::inspect().await.unwrap();
+        }
+
         let result = self.runner.plan(clip, recipe, self.edits.clone(), self.settings).await;
         if let Ok(job) = &result
             && self.settings.scan_bytes == 0

@@ -14,6 +14,7 @@ mod examples;
 mod fixture;
 mod functions;
 mod indexing;
+mod installed;
 mod limits;
 mod live;
 mod live_archive;

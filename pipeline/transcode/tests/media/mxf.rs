@@ -8,8 +8,8 @@ use crate::player::{assert_near, probe_frame_times};
 
 const NTSC_VIDEO: &str = "-f lavfi -i testsrc2=size=128x96:rate=30000/1001:duration=26";
 /// The GOPs are open, and the frames are interlaced.
-const XDCAM: &str = "-c:v mpeg2video -pix_fmt yuv422p -g 15 -bf 2 -flags +ildct+ilme -top 1 \
-    -c:a pcm_s24le -timecode 10:00:00:00";
+const XDCAM: &str = "-c:v mpeg2video -pix_fmt yuv422p -g 15 -bf 2 -flags +ildct+ilme \
+    -vf setfield=tff -c:a pcm_s24le -timecode 10:00:00:00";
 
 fn create_fixture() -> Fixture {
     let mut fixture = Fixture::new();

@@ -93,7 +93,7 @@ async fn slow_padding_has_the_format_of_any_video_and_the_same_bytes_each_time()
                -colorspace bt2020nc -chroma_sample_location topleft";
 
     for (rate, options) in [
-        ("30000/1001", "-vf setsar=32/27 -flags +ildct -top 1"),
+        ("30000/1001", "-vf setsar=32/27,setfield=tff -flags +ildct"),
         ("120", "-pix_fmt yuvj420p -chroma_sample_location center"),
         ("24000/1001", hdr),
         ("25", "-vf select=mod(n\\,7) -fps_mode vfr"),

@@ -7,6 +7,7 @@
 
 pub(super) mod audio;
 pub(crate) mod audio_clock;
+pub(super) mod matrix;
 pub(super) mod scaling;
 pub(super) mod timing;
 pub(super) mod watermark;

@@ -1,6 +1,7 @@
 //! Video filters for resolution, colours and effects. Videos and stills share them, so that they
 //! look the same.
 
+use crate::encode::filters::matrix::MatrixConversion;
 use crate::model::colours::{Colours, Matrix, Transfer};
 use crate::model::recipe::Effect;
 use crate::model::source::{Crop, Size, VideoTrack};
@@ -11,9 +12,6 @@ pub const SCALER_FLAGS: &str = "bicubic+accurate_rnd+full_chroma_int+bitexact";
 const HDR_WHITE_NITS: u32 = 203;
 /// A frame whose aspect ratio is off by less than this share is stretched instead of padded.
 const ASPECT_TOLERANCE: f64 = 0.02;
-/// A function gets each chroma sample repeated for its four pixels, and one of these is taken back.
-/// Interpolation would blur the colours of the pixels that it leaves alone.
-const REPEAT_CHROMA: &str = "f=point:cin=center:c=left";
 
 /// The kind of output that frames are prepared for.
 #[derive(Clone, Copy)]
@@ -43,12 +41,12 @@ impl Target {
     }
 }
 
-/// Removes a tag that the scaler would refuse. The later filters name the matrix themselves.
+/// Removes the tags that the scaler would refuse. The later filters name the colours themselves.
 pub fn clear_refused_matrix(track: &VideoTrack) -> Vec<String> {
     if track.refused_matrix.is_none() {
         return Vec::new();
     }
-    vec!["setparams=colorspace=unknown".to_owned()]
+    vec!["setparams=colorspace=unknown:color_primaries=unknown:color_trc=unknown".to_owned()]
 }
 
 /// Cuts off what the container hides. It must follow deinterlacing, because it can swap the fields.
@@ -113,22 +111,19 @@ pub fn scale_for_function(track: &VideoTrack, size: Size) -> Vec<String> {
         return vec![scale, "format=rgb24".to_owned(), pad(size)];
     }
 
-    // `zscale` is four times as fast as `scale`, which only has to interleave the planes.
-    let matrix = size.guess_matrix().zscale_name();
-    let mut filters = scale(track, size, Target::Video(Effect::None, size.guess_matrix()));
-    filters.push(format!("zscale=min={matrix}:rin=limited:m=gbr:r=full:{REPEAT_CHROMA}"));
+    let matrix = size.guess_matrix();
+    let mut filters = scale(track, size, Target::Video(Effect::None, matrix));
+    filters.push(MatrixConversion::ToRgb(matrix).with_zscale());
+    // `scale` only has to interleave the planes.
     filters.push(format!("format=gbrp,scale=flags={SCALER_FLAGS},format=rgb24"));
     filters
 }
 
 /// Converts the frames of a function back to YUV, with the colours of [`describe_transformed`].
 pub fn convert_transformed(track: &VideoTrack, size: Size) -> Vec<String> {
-    let matrix = size.guess_matrix().zscale_name();
+    let to_yuv = MatrixConversion::FromRgb(size.guess_matrix()).with_zscale();
     let pixel_aspect = track.display_aspect() * f64::from(size.height) / f64::from(size.width);
-    vec![
-        format!("zscale=rin=full:m={matrix}:r=limited:{REPEAT_CHROMA},format=yuv420p"),
-        format!("setsar={pixel_aspect:.12}:max=4096"),
-    ]
+    vec![format!("{to_yuv},format=yuv420p"), format!("setsar={pixel_aspect:.12}:max=4096")]
 }
 
 pub fn describe_transformed(source: &Colours, size: Size) -> Colours {
@@ -207,10 +202,8 @@ fn convert_colours(source: &Colours, matrix: Matrix, to_full_range: bool) -> Col
             conversion.scale_options = ":in_range=pc:out_range=tv".to_owned();
         }
         if source.matrix != matrix {
-            // `scale` would need four times the CPU time, because it converts through RGB.
-            let from = source.matrix.zscale_name();
-            let to = matrix.zscale_name();
-            let zscale = format!("zscale=min={from}:m={to}:rin=limited:r=limited");
+            let zscale =
+                MatrixConversion::Between { from: source.matrix, to: matrix }.with_zscale();
             conversion.filters = vec!["format=yuv420p".to_owned(), zscale];
         }
     }

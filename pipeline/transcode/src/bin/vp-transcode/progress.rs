@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
 use vp_jobs::tasks::Task;
 use vp_media::model::task::{LOUDNESS_PASSES, Work};
 use vp_transcode::local::Event;
@@ -10,9 +10,11 @@ use vp_transcode::local::Event;
 use crate::print::write_stderr;
 
 const STEPS: u64 = 1000;
+const TICK_INTERVAL: Duration = Duration::from_millis(100);
 const TEMPLATE: &str = "{spinner:.cyan} {msg:23} {wide_bar:.cyan/dim} {percent:>3}%  {elapsed:>3}";
 
-/// The bar disappears when this is dropped.
+/// The bar disappears when the last copy of this is dropped.
+#[derive(Clone)]
 pub struct Progress(ProgressBar);
 
 impl Progress {
@@ -22,7 +24,7 @@ impl Progress {
             .with_style(style.progress_chars("━╸─"))
             .with_finish(ProgressFinish::AndClear)
             .with_message("Probing");
-        bar.enable_steady_tick(Duration::from_millis(100));
+        bar.enable_steady_tick(TICK_INTERVAL);
         Self(bar)
     }
 
@@ -43,6 +45,17 @@ impl Progress {
                 self.show_note(&format!("starting over without chunks, because of {failure}"));
             }
         }
+    }
+
+    /// Leaves the terminal to another process, which prints its own progress.
+    pub async fn hide_during<T>(&self, work: impl Future<Output = T>) -> T {
+        self.0.finish_and_clear();
+        self.0.set_draw_target(ProgressDrawTarget::hidden());
+        let result = work.await;
+        self.0.set_draw_target(ProgressDrawTarget::stderr());
+        self.0.reset();
+        self.0.enable_steady_tick(TICK_INTERVAL);
+        result
     }
 
     fn show_note(&self, note: &str) {
