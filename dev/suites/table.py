@@ -138,6 +138,7 @@ LONG = alone(
     Suite("disk", after(BUILD_RELEASE, pytest("tests/disk")), needs=MACHINES),
     Suite("container", after(BUILD_RELEASE, scenarios("cloud", "the_container_")), needs=MACHINES),
     Suite("package", "make package; tests/package/run", needs=MACHINES),
+    Suite("install", "tests/install/run", needs=CONDA),
     Suite("first-run", FIRST_RUN, needs=MACHINES),
     Suite("demo", f"VIDEO=build/components/samples/bikes.mp4 {DEMO} processes"),
     Suite("demo-no-landlock", pytest("tests/landlock")),
