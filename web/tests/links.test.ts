@@ -66,41 +66,6 @@ test("a link that has expired is not listed, and never works again", async () =>
   assert.equal(await isValid(link), false);
 });
 
-test("a link in the first format plays, is listed, and ends as it did", async () => {
-  const { request } = await signIn("emil");
-  const token = (await request("POST", "/api/tokens", { name: "app" })).body;
-  const submitted_unix_ms = Date.now();
-  const putOldLink = async (name: string, changes = {}) => {
-    const { id } = await submitVideo(harness, name, submitted_unix_ms, "emil");
-    const record = {
-      expires_unix_ms: submitted_unix_ms + 3_600_000,
-      grant: { epoch: 0, token: token.id },
-      secret: "old",
-      submitted_unix_ms,
-      ...changes,
-    };
-    await harness.put(buckets.cluster, keys.share(id), JSON.stringify(record));
-    return { id, fetchStatus: () => nobody.fetchStatus("GET", `/api/shared/${id}/old`) };
-  };
-
-  for (const [name, changes] of Object.entries({
-    expired: { expires_unix_ms: 1 },
-    "of another epoch": { grant: { epoch: 7 } },
-    "of an earlier submission": { submitted_unix_ms: 1 },
-  })) {
-    assert.equal(await (await putOldLink(name, changes)).fetchStatus(), 404, name);
-  }
-
-  const links = [await putOldLink("untouched"), await putOldLink("shared again")];
-  for (const link of links) assert.equal(await link.fetchStatus(), 200);
-  assert.equal((await request("GET", "/api/links")).body.links.length, 2);
-  const again = (await request("POST", `/api/jobs/${links[1]!.id}/share`)).body;
-  assert.match(again.player_url, /\/old$/);
-
-  await request("DELETE", `/api/tokens/${token.id}`);
-  for (const link of links) assert.equal(await link.fetchStatus(), 404);
-});
-
 test("links are listed by pages, and end with their stream", async () => {
   const { request } = await signIn("carl");
   const { id } = (await request("POST", "/api/streams", { name: "Webinar" })).body;

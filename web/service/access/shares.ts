@@ -1,9 +1,8 @@
 // Stores share links. A job or a stream has at most one, and is named by its id.
 
 import { randomBytes } from "node:crypto";
-import { z } from "zod";
 import type { Job, NewStreamLink } from "../model/schema.ts";
-import { parseRecord, RecordStore, schemas } from "../storage/record-store.ts";
+import { RecordStore } from "../storage/record-store.ts";
 import { keys } from "../storage/records.ts";
 import type { Share } from "../storage/records.ts";
 import type { Store } from "../storage/s3.ts";
@@ -11,16 +10,6 @@ import type { Accounts, Caller } from "./accounts.ts";
 
 const SECRET_BYTES = 16;
 const DAY_MS = 24 * 3600 * 1000;
-
-/** The first format of a link. It belongs to its job's owner, and has no marker. */
-const OldShare = z.strictObject({
-  secret: z.string(),
-  expires_unix_ms: z.number(),
-  submitted_unix_ms: z.number(),
-  grant: schemas.Grant,
-});
-
-type FindOwner = () => Promise<string | undefined>;
 
 export interface ShareTarget {
   id: string;
@@ -34,8 +23,6 @@ export class Shares {
   readonly #bucket: string;
   readonly #records: RecordStore;
   readonly #accounts: Accounts;
-  /** The ids of the links in the old format whose marker this process has written. */
-  readonly #markedIds = new Set<string>();
 
   constructor(store: Store, clusterBucket: string, accounts: Accounts) {
     this.#store = store;
@@ -45,14 +32,13 @@ export class Shares {
   }
 
   /** Returns the link with this id, unless it has expired or is revoked. */
-  async read(id: string, findJobOwner: FindOwner): Promise<Share | undefined> {
-    const text = await this.#store.read(this.#bucket, keys.share(id));
-    return text === undefined ? undefined : this.#parseValid(id, text, findJobOwner);
+  async read(id: string): Promise<Share | undefined> {
+    return this.#dropInvalid(await this.#records.read("Share", keys.share(id)));
   }
 
   /** Like `read`, but it ignores the link of an earlier job with the same id. */
   async find(target: ShareTarget): Promise<Share | undefined> {
-    const share = await this.read(target.id, async () => target.owner);
+    const share = await this.read(target.id);
     return share && isFor(share, target) ? share : undefined;
   }
 
@@ -61,10 +47,9 @@ export class Shares {
    * widened ends with that token.
    */
   async ensure(target: ShareTarget, { grant }: Caller, options: NewStreamLink): Promise<Share> {
-    const { id, owner } = target;
-    await this.#store.put(this.#bucket, keys.share_marker(owner, id), "");
-    const parse = (text: string) => this.#parseValid(id, text, async () => owner);
-    const change = (valid: Share | undefined) => {
+    await this.#store.put(this.#bucket, keys.share_marker(target.owner, target.id), "");
+    return this.#records.update("Share", keys.share(target.id), async (stored) => {
+      const valid = await this.#dropInvalid(stored);
       const before = valid && isFor(valid, target) ? valid : createShare(target, grant);
       const share = { ...before };
 
@@ -75,8 +60,7 @@ export class Shares {
       const isListed = share.grants.some(({ token }) => (token ?? undefined) === grant.token);
       if (isWider(share, before) && !isListed) share.grants = [...share.grants, grant];
       return share;
-    };
-    return this.#store.update(this.#bucket, keys.share(id), change, parse);
+    });
   }
 
   delete({ id, owner }: ShareTarget): Promise<void> {
@@ -90,38 +74,12 @@ export class Shares {
     return markers.map(({ key }) => key.slice(prefix.length));
   }
 
-  async #parseValid(id: string, text: string, findJobOwner: FindOwner): Promise<Share | undefined> {
-    const old = parseOldShare(text);
-    if (!old) return this.#dropInvalid(parseRecord("Share", keys.share(id), text));
-
-    const owner = await findJobOwner();
-    if (owner === undefined) return undefined;
-    const { grant, ...fields } = old;
-    const converted = { ...fields, owner, grants: [grant], includes_archive: false };
-    const share = await this.#dropInvalid(converted);
-
-    // A link that is in use must be in its owner's list.
-    if (share && !this.#markedIds.has(id)) {
-      await this.#store.put(this.#bucket, keys.share_marker(owner, id), "");
-      this.#markedIds.add(id);
-    }
-    return share;
-  }
-
   async #dropInvalid(share: Share | undefined): Promise<Share | undefined> {
     if (!share || (share.expires_unix_ms ?? Infinity) <= Date.now()) return undefined;
     for (const grant of share.grants) {
       if (await this.#accounts.isRevoked(share.owner, grant)) return undefined;
     }
     return share;
-  }
-}
-
-function parseOldShare(text: string): z.infer<typeof OldShare> | undefined {
-  try {
-    return OldShare.safeParse(JSON.parse(text)).data;
-  } catch {
-    return undefined;
   }
 }
 

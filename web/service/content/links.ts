@@ -91,7 +91,7 @@ export class Links {
     const { shares } = this.#dependencies;
     const ids = await shares.listIds(owner, after, PAGE_SIZE + 1);
     const links = await mapConcurrently(ids.slice(0, PAGE_SIZE), async (id) =>
-      this.#find(id, await this.#readStored(id)),
+      this.#find(id, await shares.read(id)),
     );
 
     const own = links.flatMap((link) => (link?.share.owner === owner ? link : []));
@@ -121,12 +121,7 @@ export class Links {
   }
 
   #readShare(id: string, maxAgeMs: number): Promise<Share | undefined> {
-    return this.#shares.get(id, maxAgeMs, () => this.#readStored(id));
-  }
-
-  #readStored(id: string): Promise<Share | undefined> {
-    const { shares, index } = this.#dependencies;
-    return shares.read(id, async () => (await index.get(id, IMMUTABLE_MAX_AGE_MS))?.owner);
+    return this.#shares.get(id, maxAgeMs, () => this.#dependencies.shares.read(id));
   }
 
   /** Returns undefined if what the link has shown is deleted. */

@@ -250,11 +250,11 @@ export class Store {
     bucket: string,
     key: string,
     change: (old: T | undefined) => T | Promise<T>,
-    parse: (text: string) => T | undefined | Promise<T | undefined> = JSON.parse,
+    parse: (text: string) => T | undefined = JSON.parse,
   ): Promise<T> {
     for (let attempt = 1; attempt <= UPDATE_ATTEMPTS; attempt++) {
       const old = await this.readVersion(bucket, key);
-      const value = await change(old && (await parse(old.text)));
+      const value = await change(old && parse(old.text));
       const text = JSON.stringify(value);
       const condition = old ? { IfMatch: `"${old.etag}"` } : { IfNoneMatch: "*" as const };
       if (await this.#putIf(bucket, key, text, condition)) return value;
