@@ -460,9 +460,9 @@ mod tests {
 
     #[test]
     fn the_keys_are_those_of_the_reference() {
+        // vpctl adds keys to `status`, so the lint `interface` compares that entry.
         let reference = include_str!("../../docs/reference/json.md");
         for (name, value) in [
-            ("status", json!(ClusterStatus::default())),
             ("plan", json!(PlanReport::default())),
             ("Coordinator", json!(CoordinatorStatus::default())),
             ("Group", json!(GroupStatus::default())),
