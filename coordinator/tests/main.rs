@@ -13,6 +13,7 @@ mod ledger;
 mod lost_writes;
 mod membership;
 mod nodes;
+mod pinned_snapshots;
 mod raft;
 mod reads;
 mod region;

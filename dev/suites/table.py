@@ -113,6 +113,7 @@ TEST = [
     Suite("media", media("media")),
     *QUICK,
     Suite("smoke", scenarios("smoke"), alone=True),
+    Suite("stores", pytest("tests/stores"), alone=True),
 ]
 SLOW = [
     Suite("media-slow", media("media-slow")),

@@ -236,6 +236,9 @@ def compare(recorded: Any, actual: Any, path: str = "", key: str = "") -> Iterat
             yield f"{path}: refused with {actual['refused']}"
             return
         recorded, actual = cut_pages(recorded, actual)
+        if key == "notice" and recorded["is_problem"]:
+            # That a key is revoked is not stored, so its notice has the time of the question.
+            actual = actual | {"unix_ms": recorded["unix_ms"]}
         for name, value in recorded.items():
             if name in actual:
                 yield from compare(value, actual[name], f"{path}.{name}", name)

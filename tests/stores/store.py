@@ -63,7 +63,7 @@ def unpack_state(archive: Path, state: Path) -> None:
 
 
 def restore_packages(state: Path, function: Path) -> bool:
-    """Packs the function's packages again, whose 17 MB the store leaves out.
+    """Packs the function's packages again, whose 19 MB the store leaves out.
 
     It unpacks the function's own files into `function`. Returns whether the packages have their
     recorded hash, which they cannot have once the workers use another version of Python.
@@ -104,7 +104,10 @@ def open_store(client: Client, store: Path, questions: dict[str, Any]) -> Iterat
         (function / "requirements.txt").unlink()
         client.run("functions", "add", function, "--replace")
     note("asking the cluster to work")
-    yield ask(client, store, questions["work"])
+    # Broadcasts come last, because their tasks would go before those of all other jobs.
+    broadcasts = [question for question in questions["work"] if question.startswith("publish ")]
+    others = [question for question in questions["work"] if question not in broadcasts]
+    yield ask(client, store, others) | ask(client, store, broadcasts)
 
 
 def read_answers(store: Path) -> dict[str, Any]:
