@@ -71,7 +71,7 @@ impl Launch {
 
     /// Returns the path under which the process finds a directory.
     fn inherit(&mut self, directory: &Path) -> io::Result<PathBuf> {
-        let directory = ReadOnly::open(directory)?;
+        let directory = ReadOnly::locate(directory)?;
         let path = directory.path();
         self.inherited.push(directory);
         Ok(path)

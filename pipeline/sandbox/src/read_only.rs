@@ -3,8 +3,11 @@
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+use nix::libc::O_PATH;
 
 /// A file or directory outside its own that a confined process may read.
 #[derive(Clone, Debug)]
@@ -15,6 +18,12 @@ impl ReadOnly {
     /// The caller cannot read `path`.
     pub fn open(path: &Path) -> io::Result<Self> {
         Ok(Self(Arc::new(File::open(path)?)))
+    }
+
+    /// Works like [`Self::open`], but the descriptor only leads to the path. Landlock does not
+    /// check what is already open, so with an ordinary one, the process could list a directory.
+    pub(crate) fn locate(path: &Path) -> io::Result<Self> {
+        Ok(Self(Arc::new(File::options().read(true).custom_flags(O_PATH).open(path)?)))
     }
 
     /// Where both the caller and the confined process find it. The path leads through an inherited

@@ -1,5 +1,5 @@
 /* Stands in for an ffmpeg with libraries of its own: linked FILE... Prints whether it can load a
- * plug-in, and whether it can read each file. */
+ * plug-in, whether it can read each file, and how many inherited directories it can list. */
 #include <dlfcn.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -16,6 +16,12 @@ int main(int argc, char **argv) {
     // This is how musl opens a file.
     for (int index = 1; index < argc; index++)
         printf(" %d", syscall(SYS_open, argv[index], O_RDONLY) >= 0);
+
+    int listed = 0;
+    char entries[4096];
+    for (int descriptor = 3; descriptor < 1024; descriptor++)
+        listed += syscall(SYS_getdents64, descriptor, entries, sizeof entries) > 0;
+    printf(" %d", listed);
     return 0;
 }
 #endif

@@ -194,7 +194,7 @@ fn assert_reads_only_libraries(home: &Path) {
     let mut command = confine(home, "ffmpeg").expect("a command");
     command.args(["/etc/ld.so.cache", "../secret", "../lib/secret", ".."]);
     let output = command.output().expect("it starts");
-    assert_eq!(String::from_utf8_lossy(&output.stdout), "1 1 0 0 0", "{output:?}");
+    assert_eq!(String::from_utf8_lossy(&output.stdout), "1 1 0 0 0 0", "{output:?}");
 }
 
 /// If the tests run as root, the second mode hides the home from `nobody`.
