@@ -67,6 +67,10 @@ pub async fn inspect() -> Result<(), UnfitFfmpeg> {
     Ok(())
 }
 
+pub(crate) fn is_inspected() -> bool {
+    INSPECTED.get().is_some()
+}
+
 /// Rewrites the arguments of ffmpeg for the build that [`inspect`] has found, if it was called.
 pub(crate) fn adapt(arguments: Vec<String>) -> Vec<String> {
     match INSPECTED.get() {

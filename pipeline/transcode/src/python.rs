@@ -11,7 +11,7 @@ const PYTHON: &str = "python3.14";
 #[derive(Debug, thiserror::Error)]
 #[error(
     "captions and functions need {PYTHON} in PATH, but it is missing or does not run. Install it, \
-     for example with: uv python install 3.14"
+     for example with uv or pyenv"
 )]
 pub struct MissingPython;
 

@@ -233,7 +233,8 @@ impl Tools {
     ) -> Result<Exit, Failure> {
         let mut arguments = ffmpeg::adapt(arguments);
         ffmpeg::require_components([&arguments])?;
-        if arguments.iter().any(|word| compatibility::find_required_version(word).is_some()) {
+        let is_new_option = |word: &String| compatibility::find_required_version(word).is_some();
+        if !ffmpeg::is_inspected() && arguments.iter().any(is_new_option) {
             let version = Box::pin(self.find_ffmpeg_version()).await?;
             arguments = compatibility::remove_newer_options(arguments, version);
         }

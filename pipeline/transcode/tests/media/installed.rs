@@ -71,6 +71,10 @@ fn a_copied_binary_has_the_shipped_recipes_unless_it_is_given_others() {
     fs::write(fixture.path("pipeline/recipes/mine.yaml"), recipe).unwrap();
     assert_eq!(list(None)[0]["name"], "mine");
     assert_eq!(list(Some(fixture.path("bin"))), [] as [Value; 0]);
+
+    // Another user may have put these files there.
+    fs::set_permissions(fixture.path(""), Permissions::from_mode(0o1777)).unwrap();
+    assert_eq!(list(None), shipped);
 }
 
 #[test]
