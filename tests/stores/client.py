@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import errno
 import hmac
 import json
 import subprocess
@@ -168,7 +169,18 @@ def receive_webhook(messages: list[dict[str, Any]]) -> Iterator[None]:
         def log_request(self, code: int | str = "-", size: int | str = "-") -> None:
             pass
 
-    with ThreadingHTTPServer(WEBHOOK_ADDRESS, Handler) as server:
+    def try_listen() -> ThreadingHTTPServer | None:
+        try:
+            return ThreadingHTTPServer(WEBHOOK_ADDRESS, Handler)
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE:
+                raise
+            return None
+
+    # Two runs on one computer take turns here, because they would share this address.
+    server = until("another run has freed the webhook's address", try_listen, LIMIT_S, 1)
+    assert server
+    with server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         try:
             yield

@@ -19,7 +19,7 @@ from typing import Any
 from client import Client, prepare_region
 from common import HERE, note
 from examples import OWNER, PASSWORD, Examples
-from store import ANSWERS, PINNED, SNAPSHOT, STATE, Entry, open_store, write_state
+from store import ANSWERS, PINNED, PYTHON, SNAPSHOT, STATE, Entry, open_store, write_state
 
 MAX_BYTES = 1_000_000
 # Keys are left out, and so is what names this computer or its user. A new cluster replaces all of
@@ -95,6 +95,7 @@ def record(checkout: Path, store: Path) -> None:
             content = b" ".join([entry.content or b"", *entry.attributes.values()])
             refuse_private(entry.name, content, private_texts)
         write_state(entries, store / STATE)
+    shutil.copy(checkout / ".python-version", store / PYTHON)
 
     note("starting the release over its store")
     with prepare_region(checkout) as client:

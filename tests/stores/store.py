@@ -22,6 +22,7 @@ PINNED = Path(__file__).resolve().parent / "pinned"
 STATE = "state.tar.xz"
 ANSWERS = "answers.json"
 SNAPSHOT = "snapshot.jsonl"
+PYTHON = "python-version"
 FUNCTION = "corner"
 # The local S3 keeps ETags and metadata in extended attributes, which GNU tar names like this.
 ATTRIBUTE = "SCHILY.xattr."
@@ -62,22 +63,27 @@ def unpack_state(archive: Path, state: Path) -> None:
                     os.setxattr(state / member.name, name, value.encode(errors="surrogateescape"))
 
 
-def restore_packages(state: Path, function: Path) -> bool:
+def restore_packages(state: Path, function: Path, python: str) -> bool:
     """Packs the function's packages again, whose 19 MB the store leaves out.
 
-    It unpacks the function's own files into `function`. Returns whether the packages have their
-    recorded hash, which they cannot have once the workers use another version of Python.
+    It unpacks the function's own files into `function`. Returns false if the workers have another
+    Python by now, for which the packages cannot be the recorded ones.
     """
-    packages, code = sorted(state.glob("s3/*/functions/*"), key=lambda file: file.stat().st_size)
+    # A note such as SHA256.python can lie beside them.
+    archives = [file for file in state.glob("s3/*/functions/*") if not file.suffix]
+    packages, code = sorted(archives, key=lambda file: file.stat().st_size)
     with tarfile.open(code) as tar:
         tar.extractall(function, filter="data")
 
-    command = [sys.executable, str(PACK), "packages", str(function)]
-    packed = subprocess.run(command, stdout=subprocess.PIPE, text=True)
-    content = Path(packed.stdout.strip()).read_bytes() if packed.returncode == 0 else b""
-    if hashlib.sha256(content).hexdigest() != packages.name:
+    if python != (HERE / ".python-version").read_text():
         packages.unlink()
         return False
+
+    command = [sys.executable, str(PACK), "packages", str(function)]
+    content = Path(
+        subprocess.check_output(command, text=True, timeout=LIMIT_S).strip()
+    ).read_bytes()
+    assert hashlib.sha256(content).hexdigest() == packages.name, "the packages have other bytes"
     packages.write_bytes(content)
     return True
 
@@ -86,7 +92,7 @@ def open_store(client: Client, store: Path, questions: dict[str, Any]) -> Iterat
     """Starts a region over the store. Yields the answers about what is kept, then about work."""
     unpack_state(store / STATE, client.region.state)
     function = client.scratch / FUNCTION
-    has_packages = restore_packages(client.region.state, function)
+    has_packages = restore_packages(client.region.state, function, (store / PYTHON).read_text())
 
     with ThreadPoolExecutor() as pool:
         started = pool.submit(client.start)
@@ -100,7 +106,7 @@ def open_store(client: Client, store: Path, questions: dict[str, Any]) -> Iterat
         started.result()
 
     if not has_packages:
-        warnings.warn("the stored packages cannot be rebuilt; adding the function", stacklevel=1)
+        warnings.warn("the store has another Python; adding its function again", stacklevel=1)
         (function / "requirements.txt").unlink()
         client.run("functions", "add", function, "--replace")
     note("asking the cluster to work")
