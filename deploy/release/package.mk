@@ -14,6 +14,9 @@ package: ## one archive that runs a local region without a clone, in build/packa
 package-binaries: FEATURES := --features vpctl/iam
 package-binaries:
 	$(CARGO) build --release $(WORKSPACE) $(addprefix --bin ,$(BINARIES) vp-docs)
+ifeq ($(VP_AWS_SDK),complete)
+	dev/setup/trim-sdk refuse $(BINARIES:%="$(CARGO_TARGET_DIR)/release/%")
+endif
 
 # The package brings its own runtimes, because Debian 12 has none of these versions. They find
 # their files relative to their binaries, except that OpenSSL looks for certificates in PREFIX/ssl.

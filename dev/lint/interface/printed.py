@@ -13,6 +13,7 @@ SENTENCE = r"(a list of|the|only) "
 REMARK = r"\([^)]*\)|, and where known:|, or a \w+|NAME: \w+|PART: \w+"
 # These words begin each of the forms that one command can print.
 FORM = r"\ba \w+: |\botherwise: "
+OTHER_SPELLING = r'(?ms)^#\[serde\([^]]*rename_all = "(?!snake_case|lowercase)[^]]*\].*?^\}'
 RUST_TOKEN = r'(?s)//[^\n]*|"(?:\\.|[^"\\])*"|\'(?:\\.|[^\'\\])\'|\w+|\S'
 
 
@@ -100,7 +101,8 @@ def describe_form(shape: Shape) -> str:
 
 def find_mismatches(page: str, sources: dict[str, str]) -> Iterator[str]:
     """Yields what the page lists, but no type or `json!` in the sources, which are by path, has."""
-    code = "\n".join(sources.values())
+    # A type that serde spells in another way has none of the listed names.
+    code = re.sub(OTHER_SPELLING, "", "\n".join(sources.values()))
     # An unrelated type could have the same single key, and would then hide its renaming.
     objects = [keys for keys in (*find_structs(code), *find_messages(code)) if len(keys) > 1]
     for path, source in sources.items():

@@ -250,6 +250,7 @@ def test_the_names_are_recorded_exactly_once_for_each_release():
         ("outputs: Vec", "files: Vec", "`Job`"),
         ('rename = "type"', 'rename = "kind"', "`Job`"),
         ("TimedOut", "Late", "a job's `state`"),
+        ("pub enum", '#[serde(rename_all = "UPPERCASE")]\npub enum', "a job's `state`"),
     ],
 )
 def test_a_json_key_that_changes_only_in_the_code_is_noticed(old, new, subject):

@@ -286,7 +286,7 @@ pub enum Command {
     Drill(DrillArguments),
     /// Deploy a cluster on AWS, from .env and config.yaml
     Cloud(CloudArguments),
-    /// Manage a local region on this machine (not in release builds)
+    /// Manage a local region on this machine (not in the container image)
     Dev {
         #[command(subcommand)]
         command: DevCommand,

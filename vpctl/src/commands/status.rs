@@ -87,7 +87,8 @@ pub async fn watch(context: &Context, cluster: &Cluster, screen: &Screen) -> Exi
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
 
     let refreshing = async {
-        let mut outdated = find_outdated(context, screen).await;
+        let mut outdated: Option<Vec<OutdatedPackages>> = None;
+        let mut has_looked = false;
         loop {
             ticks.tick().await;
             let response = cluster.status().await.map_err(Failure::from);
@@ -96,8 +97,9 @@ pub async fn watch(context: &Context, cluster: &Cluster, screen: &Screen) -> Exi
             refresh(response.map(|cluster| Status { cluster, outdated_packages }), screen)?;
 
             // The list can only shrink, so an empty one costs no further requests.
-            if outdated.as_ref().is_some_and(|outdated| !outdated.is_empty()) {
-                outdated = find_outdated(context, screen).await;
+            if !has_looked || outdated.as_ref().is_some_and(|outdated| !outdated.is_empty()) {
+                outdated = find_outdated(context, screen).await.or(outdated);
+                has_looked = true;
             }
         }
     };
