@@ -50,6 +50,8 @@ $P/components: $(addprefix $P/,python node jdk) $(SHARED_COMPONENTS) $C/bin/vers
 	$(begin); mkdir -p $@.new/{bin,java}
 	cp --archive --link $P/{python,node,jdk} $(SHARED_COMPONENTS) $@.new/
 	rm -f $@.new/samples/$(notdir $(LONG_CLIP))
+	: "Only make lint needs cfn-lint with its SymPy, and only an embedded Python needs libpython."
+	rm -r $@.new/moto/lib/*/site-packages/{cfnlint,mpmath,sympy} $@.new/python/lib/libpython*
 	ln $C/bin/versitygw $@.new/bin/
 	ln $(JAVA_JARS) $@.new/java/
 	: "Without a home, a virtual environment takes the Python to which it links."
