@@ -21,7 +21,11 @@ environment:
   VP_TIMEOUT_S: "{{ params.timeout_s | default(300) }}"
   VP_TARGET_S: "{{ params.target_s | default(60) }}"
   VP_SPARK_CLASS_PATH: "{{ components }}/java/spark.jar"
-  VP_SPARK_JAVA_OPTIONS: '"-XX:SharedArchiveFile={{ components }}/java/spark.jsa"'
+  # This class path replaces Spark's, which has the slot's directory too. Java accepts an archive
+  # that has moved, as in the package, only if the whole class path has moved with it.
+  VP_SPARK_JAVA_OPTIONS: >-
+    "-XX:SharedArchiveFile={{ components }}/java/spark.jsa"
+    -cp "{{ components }}/java/spark.jar"
   VP_RUN_DIR: "{{ run_dir }}"
   VP_RESULTS_BUCKET: "{{ buckets.results }}"
   VP_CLUSTER_BUCKET: "{{ buckets.cluster }}"
