@@ -148,6 +148,7 @@ async fn packages_for_another_python_are_named_and_refused_until_they_are_added_
     let listed = call(store, &["functions", "list"], 0, &[]);
     assert_eq!([&listed[0]["is_outdated"], &listed[1]["is_outdated"]], [true, false]);
 
+    store.objects.create_bucket("site").await.unwrap();
     let submit = ["submit", "own.yaml", "--recipe", "own"];
     let stream = ["streams", "create", "door", "--recipe", "own"];
     let batch = ["batch", "start", "s3://archive/a/", "--to", "s3://site/b/", "--recipe", "own"];
