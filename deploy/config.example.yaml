@@ -14,8 +14,9 @@ groups:
   # max must be equal.
   core: {type: t3.medium, min: 3, max: 3}
   # Workers transcode the videos. Their number follows the waiting work. With min 0, the first video
-  # after a pause waits until one has booted.
-  workers: {type: c6i.large, min: 0, max: 2, spot: false}
+  # after a pause waits until one has booted. Without a type, they are c7a.large where the region
+  # offers that, and otherwise c6i.large.
+  workers: {min: 0, max: 2, spot: false}
 
 # For production, use this size instead. Its core needs no CPU credits, one worker is always ready,
 # and spot may choose among types with the same number of vCPUs. It costs about $330 a month, plus

@@ -26,7 +26,10 @@ const VOLUME_WAIT_MS: u64 = 600_000;
 const COORDINATORS_TYPE: &str = "t3.micro";
 const CORE_TYPE: &str = "t3.medium";
 const CORE_NODES: u32 = 3;
-const WORKERS_TYPE: &str = "c6i.large";
+/// This type has two cores, and the fallback has one with two threads for a sixth less money
+/// (`VCpuInfo` in EC2's `DescribeInstanceTypes`). Far more regions offer the fallback.
+const WORKERS_TYPE: &str = "c7a.large";
+const FALLBACK_WORKERS_TYPE: &str = "c6i.large";
 const MIN_WORKERS: u32 = 0;
 const MAX_WORKERS: u32 = 2;
 
@@ -108,7 +111,8 @@ struct Groups {
     /// and `max` must be equal, and at least 3.
     #[schemars(extend("default" = {"type": CORE_TYPE, "min": CORE_NODES, "max": CORE_NODES}))]
     core: NodeGroup,
-    /// The nodes that transcode. Their number follows the waiting work.
+    /// The nodes that transcode. Their number follows the waiting work. Where the default type is
+    /// not offered in three zones, it is `c6i.large`.
     #[schemars(extend("default" = {"type": WORKERS_TYPE, "min": MIN_WORKERS, "max": MAX_WORKERS}))]
     workers: NodeGroup,
 }
@@ -410,6 +414,14 @@ impl Config {
     /// Returns the settings of the group `workers`, including defaults.
     pub fn workers(&self) -> GroupFile {
         self.groups.workers.apply_defaults(WORKERS_TYPE, MIN_WORKERS, MAX_WORKERS)
+    }
+
+    /// Returns the configuration for a region that lacks the default type of the workers, or `None`
+    /// if the operator has chosen their type.
+    pub(crate) fn with_fallback_workers(&self) -> Option<Self> {
+        let mut config = self.clone();
+        let fallback = TypeNames::Single(FALLBACK_WORKERS_TYPE.to_owned());
+        config.groups.workers.r#type.replace(fallback).is_none().then_some(config)
     }
 
     /// Builds the cluster spec, which tells the coordinators which roles and groups to run.

@@ -1,5 +1,6 @@
 """Compares the size, quality and CPU time of vp's video with plain ffmpeg and Shaka Streamer."""
 
+import functools
 import json
 import os
 import re
@@ -20,6 +21,8 @@ SLOWER_RECIPE = HERE / "pipeline/recipes/hls-popular.yaml"
 FRAME_RATE = 25
 # With its usual CRF, this gives a second point, so that sizes can be compared at equal quality.
 OTHER_CRF = 22
+# This compares the encoders, so nothing may be copied or left out.
+EVERY_FRAME = "copy: false, drop_repeats: false"
 
 
 class Source(NamedTuple):
@@ -71,13 +74,14 @@ class Encoders:
         options = ["--json", "--recipe", self.write_yaml(recipe), "--output", directory]
         return Encode([*TRANSCODE, self.source.path, *options], directory / output_name)
 
-    def prepare_mp4(self, video_settings: str = "{}") -> Encode:
-        output = f"{{name: a.mp4, kind: transcode, video: {video_settings}}}"
+    def prepare_mp4(self) -> Encode:
+        output = f"{{name: a.mp4, kind: transcode, video: {{{EVERY_FRAME}}}}}"
         return self.prepare_vp(f"summary: s\noutputs: [{output}]", "a.mp4")
 
     def prepare_slower(self, crf: int | None = None) -> Encode:
         recipe = SLOWER_RECIPE.read_text()
-        recipe = re.sub(r"heights: \[.*\]", f"heights: [{self.source.height}]", recipe)
+        ladder = f"heights: [{self.source.height}]\n    video: {{{EVERY_FRAME}, "
+        recipe = recipe.replace("video: {", ladder)
         if crf is not None:
             recipe = re.sub(r"crf: \d+", f"crf: {crf}", recipe)
         return self.prepare_vp(recipe, "hls.m3u8")
@@ -127,19 +131,23 @@ def list_packet_sizes(video: Path) -> list[int]:
     return [int(packet["size"]) for packet in json.loads(printed)["packets"]]
 
 
+@functools.cache
+def find_scorer() -> str:
+    """Returns an ffmpeg with libvmaf, which that of Debian lacks."""
+    subprocess.check_output(["make", "build/python-bench"], cwd=HERE)
+    find_ffmpeg = "import imageio_ffmpeg; print(imageio_ffmpeg.get_ffmpeg_exe())"
+    return subprocess.check_output([TOOLS / "python", "-c", find_ffmpeg], text=True).strip()
+
+
 def score(video: Path, source: Source, cpu_s: float) -> Result:
     sizes = list_packet_sizes(video)
     if len(sizes) != len(list_packet_sizes(source.path)):
         sys.exit(f"bench: {video} has another number of frames than {source.path}")
 
-    # Debian's ffmpeg lacks libvmaf.
-    find_ffmpeg = "import imageio_ffmpeg; print(imageio_ffmpeg.get_ffmpeg_exe())"
-    ffmpeg = subprocess.check_output([TOOLS / "python", "-c", find_ffmpeg], text=True).strip()
-
     # Frames are paired by number. With equal colour tags, ffmpeg converts neither input.
     align = f"settb=1/{FRAME_RATE},setpts=N,fps={FRAME_RATE},setparams=range=tv:colorspace=bt709"
     graph = f"[0:v:0]{align}[encoded];[1:v:0]{align}[source];[encoded][source]libvmaf"
-    command = [ffmpeg, "-nostdin", "-i", video, "-i", source.path, "-lavfi", graph]
+    command = [find_scorer(), "-nostdin", "-i", video, "-i", source.path, "-lavfi", graph]
     log = subprocess.check_output([*command, "-f", "null", "-"], stderr=subprocess.STDOUT).decode()
     vmaf = float(re.findall(r"VMAF score: (\S+)", log)[0])
     return Result(sum(sizes), vmaf, cpu_s)
@@ -151,9 +159,7 @@ def encode_source(source: Source) -> dict[str, Result]:
         encoders = Encoders(source, Path(scratch))
         encodes = {
             "default": encoders.prepare_mp4(),
-            "finer default": encoders.prepare_mp4(f"{{crf: {OTHER_CRF}}}"),
             "ffmpeg": encoders.prepare_ffmpeg(encoders.read_default_options()),
-            "av1": encoders.prepare_mp4("{codec: av1}"),
             "slower": encoders.prepare_slower(),
             "finer slower": encoders.prepare_slower(OTHER_CRF),
             "shaka": encoders.prepare_shaka(),
@@ -193,12 +199,10 @@ def measure() -> list[Figure]:
     slower = f"`{SLOWER_RECIPE.stem}`"
     shaka = "Shaka Streamer's defaults"
     slower_kb = estimate_kb("slower", equal_to="shaka")
-    default_kb = estimate_kb("default", equal_to="av1")
     return [
         Figure("The default: size", "kB", sum_kb("default"), plain, sum_kb("ffmpeg")),
         Figure("The default: CPU time", "s", sum_cpu_s("default"), plain, sum_cpu_s("ffmpeg")),
         Figure(f"{slower}: quality", "VMAF", average_vmaf("slower"), shaka, average_vmaf("shaka")),
         Figure(f"{slower}: size at equal VMAF", "kB", slower_kb, shaka, sum_kb("shaka")),
         Figure(f"{slower}: CPU time", "s", sum_cpu_s("slower"), shaka, sum_cpu_s("shaka")),
-        Figure("AV1: size at equal VMAF", "kB", sum_kb("av1"), "vp's default", default_kb),
     ]

@@ -146,6 +146,6 @@ ifneq ($(if $(CHAOS),$(NEMESIS),both),)
 endif
 
 bench: export VP_BIN := $(CURDIR)/bin
-bench: ## check the limits on speed, and measure the figures of docs/reference/benchmarks.md
+bench: ## check the limits on speed, and measure docs/reference/benchmarks.md; CLIPS=my-footage/
 	$(call set-up,$(E2E_PURPOSES),$(E2E_STEPS) $(call step,Downloading test tools,$(TEST_TOOLS)))
 	@dev/bench/run

@@ -3,7 +3,6 @@ summary: Streaming (HLS, with AV1)
 outputs:
   - name: hls.m3u8
     kind: hls
-    heights: [1080, 720, 480, 360]
     video: [{codec: h264}, {codec: av1}]
   - {name: poster.jpg, kind: poster, height: 720}
   - {name: contact-sheet.jpg, kind: contact_sheet}

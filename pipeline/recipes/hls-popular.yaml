@@ -4,7 +4,6 @@ summary: Streaming (HLS, smaller)
 outputs:
   - name: hls.m3u8
     kind: hls
-    heights: [1080, 720, 480, 360]
     video: {preset: medium, crf: 26}
   - {name: poster.jpg, kind: poster, height: 720}
   - {name: contact-sheet.jpg, kind: contact_sheet}

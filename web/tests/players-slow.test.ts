@@ -1,7 +1,7 @@
 // Videos on which other people's players have stalled. An AVI is never chunked.
 
 import { test } from "node:test";
-import { audio, checkPlayers, video } from "./support/players.ts";
+import { audio, checkPlayers, lavfi, video } from "./support/players.ts";
 import type { Clip } from "./support/players.ts";
 
 const delay = (seconds: number) => ["-itsoffset", String(seconds)];
@@ -53,6 +53,13 @@ const CLIPS: Clip[] = [
   { name: "one-frame.mp4", ffmpeg: [...video(0.04, 25), ...audio(0.04)], durationS: 1 },
   { name: "still-with-song.mp4", ffmpeg: [...video(1, 1), ...audio(60)], durationS: 60 },
   { name: "slide-show.mp4", ffmpeg: [...video(60, 0.05), ...audio(70)], durationS: 70 },
+  {
+    name: "copy-above-half-the-frames.mp4",
+    ffmpeg: [...lavfi("testsrc2=size=854x480:rate=50:duration=18"), ...audio(18)],
+    x264: ["-preset", "veryfast", "-crf", "26", "-g", "100"],
+    durationS: 18,
+    decisions: [/480p is copied/, /360p has 25 frames a second/],
+  },
 ];
 
 for (const clip of CLIPS) test(`${clip.name} plays to its end`, () => checkPlayers(clip));

@@ -22,6 +22,14 @@ fn the_production_size_of_the_example_is_valid() {
 }
 
 #[test]
+fn only_workers_without_a_type_fall_back_to_a_more_common_one() {
+    let fall_back = |text| Config::parse(text).unwrap().with_fallback_workers();
+    let workers = fall_back("groups: {workers: {max: 5}}").unwrap().workers();
+    assert_eq!((workers.kind.as_deref(), workers.max), (Some("c6i.large"), 5));
+    assert_eq!(fall_back("groups: {workers: {type: c7a.large}}"), None);
+}
+
+#[test]
 fn a_kms_key_is_named_by_its_arn() {
     let arn = "arn:aws:kms:us-east-1:123456789012:key/mrk-1234abcd";
     let config = Config::parse(&format!("batch_kms_keys: [{arn}]")).unwrap();

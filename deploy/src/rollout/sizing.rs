@@ -69,6 +69,25 @@ impl Sizing {
     }
 }
 
+impl Cloud {
+    /// Gives the workers a more common type if they have the default one, and the cluster's zones
+    /// do not offer that.
+    ///
+    /// # Errors
+    /// AWS cannot be asked.
+    pub async fn choose_workers_type(mut self) -> Result<Self, DeployError> {
+        let Some(fallback) = self.config.with_fallback_workers() else { return Ok(self) };
+        let current = self.deployment.read_settings().await?;
+        match Sizing::check(&self, current.as_ref()).await {
+            Ok(_) => {}
+            // If another group is at fault, the plan says so.
+            Err(DeployError::Setting(_)) => self.config = fallback,
+            Err(error) => return Err(error),
+        }
+        Ok(self)
+    }
+}
+
 /// Chooses the Lambdas' concurrency for the `cores` of all workers, with a warning if the account's
 /// `quota` is the bottleneck. If the quota is unknown, no more is used than is `running` already.
 pub fn choose_concurrency(

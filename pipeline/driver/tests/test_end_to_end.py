@@ -269,9 +269,11 @@ def replace_suspended_driver(region: Region, first_driver: Process) -> tuple[Pro
     Returns the new driver, a short job and the interrupted job.
     """
     with region.barrier.hold(after_tasks=5):
-        job, tasks = region.submit(f"{CLIPS}/clip-90s.mp4", "b.mp4", "web")
-        wait_until("five chunks are done", lambda: count_done_tasks(region, 1, job) >= 5, 300)
+        job, _ = region.submit(f"{CLIPS}/clip-90s.mp4", "b.mp4", "web")
+        wait_until("five tasks are done", lambda: count_done_tasks(region, 1, job) >= 5, 300)
         os.killpg(first_driver.pid, signal.SIGSTOP)
+    # The first of them was the trial, which has planned the chunks.
+    tasks = json.loads(region.read_object(keys.tasks(job)))
     assert 0.2 <= count_done_tasks(region, 1, job) / len(tasks["chunks"]) <= 0.6
 
     # A short clip arrives meanwhile: it does not wait behind the long one.

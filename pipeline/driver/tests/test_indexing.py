@@ -63,6 +63,7 @@ def test_the_chunks_that_a_worker_has_planned_run_with_the_completed_plan() -> N
     sim.run_for(3)
     assert sim.started_tasks == ["index-0", "index-1"]
     assert sim.demand.work_s > 5000, "the workers must start before the chunks are known"
+    assert sim.demand.tasks > 300
 
     del sim.outcomes["index-1"]
     sim.run_until(lambda: sim.read_result().get("chunks") == "10")

@@ -11,6 +11,9 @@ pub use vp_media::model::recipe::*;
 
 use crate::hash;
 
+/// The fingerprint of a recipe ends with this if one of its ladders is fitted to the video.
+const FITTED: &str = "-fitted";
+
 /// Why a recipe cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum RecipeError {
@@ -114,7 +117,21 @@ pub fn fingerprint(recipe: &Recipe) -> String {
         watermark.image = hash::digest(recipe.watermark_png.as_deref().unwrap_or_default());
     }
 
-    digest_json(json!([recipe.outputs, edits, recipe.transform, recipe.functions]))
+    let mut outputs = recipe.outputs.clone();
+    let mut suffix = "";
+    for output in &mut outputs {
+        if let Kind::Hls { is_fitted: is_fitted @ true, .. } = &mut output.kind {
+            *is_fitted = false;
+            suffix = FITTED;
+        }
+    }
+    digest_json(json!([outputs, edits, recipe.transform, recipe.functions])) + suffix
+}
+
+/// Returns whether outputs with one [`fingerprint`] do for a recipe with another. A complete ladder
+/// does for a fitted one, which only leaves out some of its renditions.
+pub fn satisfies(delivered: &str, wanted: &str) -> bool {
+    delivered == wanted || Some(delivered) == wanted.strip_suffix(FITTED)
 }
 
 fn digest_json(mut value: Value) -> String {
@@ -206,6 +223,16 @@ mod tests {
             assert!(matches!(error, RecipeError::Unknown { .. }), "{name}: {error}");
             assert!(error.to_string().ends_with(&format!("there are: {known}")), "{error}");
         }
+    }
+
+    #[test]
+    fn a_complete_ladder_does_for_a_fitted_one_but_not_the_reverse() {
+        let [fitted, complete] = ["", ", heights: [1080, 720, 480, 360]"].map(|heights| {
+            let yaml = format!("{{summary: s, outputs: [{{name: a.m3u8, kind: hls{heights}}}]}}");
+            fingerprint(&Recipe::parse("a", "a.yaml", &yaml).unwrap())
+        });
+        assert!(satisfies(&fitted, &fitted) && satisfies(&complete, &fitted));
+        assert!(!satisfies(&fitted, &complete));
     }
 
     #[test]

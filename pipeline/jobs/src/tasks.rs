@@ -20,6 +20,8 @@ use crate::records::{AudioSummary, Output, VideoSummary};
 
 /// The name of the last task of [`Tasks::indexing`]. Its report is the completed plan.
 pub const PLAN_TASK: &str = "plan";
+/// It has this name instead if `ingest` has probed the upload, which only lacks its trial.
+pub const TRIAL_TASK: &str = "trial";
 /// The name of the task that joins the segments of all other tasks into the outputs.
 pub const ASSEMBLE_TASK: &str = "assemble";
 

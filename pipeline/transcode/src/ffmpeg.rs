@@ -42,29 +42,31 @@ pub enum UnfitFfmpeg {
     Incomplete { path: PathBuf, components: String },
 }
 
-/// Checks ffmpeg and ffprobe in the sandbox. From then on, this process adapts its commands.
+/// Checks ffmpeg in the sandbox. From then on, this process adapts its commands.
 ///
 /// # Errors
-/// One of them is missing, does not start, or is too old.
+/// It is missing, does not start, or is too old, or there is no ffprobe.
 pub async fn inspect() -> Result<(), UnfitFfmpeg> {
     if INSPECTED.get().is_some() {
         return Ok(());
     }
     let ffmpeg = Binary::find("ffmpeg")?;
-    let ffprobe = Binary::find("ffprobe")?;
+    Binary::find("ffprobe")?;
 
-    // All run to their end, so that the same problem is always reported first.
-    let (version, ffprobe_version, filters, encoders) = tokio::join!(
-        ffmpeg.check_version(),
-        ffprobe.check_version(),
-        ffmpeg.query("-filters"),
-        ffmpeg.query("-encoders"),
-    );
-    let build = Build::parse(version?, &filters?, &encoders?);
-    ffprobe_version?;
-
+    // Each start of ffmpeg costs as much as encoding ten frames, so one must tell everything.
+    let answer = ffmpeg.query("-filters").await?;
+    let build = Build::parse(ffmpeg.check_version(&answer)?, &answer);
     INSPECTED.get_or_init(|| (ffmpeg.path, build));
     Ok(())
+}
+
+/// Finds out whether ffprobe is the reason why a file could not be probed.
+///
+/// # Errors
+/// It does not start, or is too old.
+pub async fn check_ffprobe() -> Result<(), UnfitFfmpeg> {
+    let ffprobe = Binary::find("ffprobe")?;
+    ffprobe.check_version(&ffprobe.query("-version").await?).map(drop)
 }
 
 pub(crate) fn is_inspected() -> bool {
@@ -104,8 +106,7 @@ impl Binary {
         Ok(Self { name, path: find_binary(name).ok_or(UnfitFfmpeg::Absent(name))? })
     }
 
-    async fn check_version(&self) -> Result<Version, UnfitFfmpeg> {
-        let text = self.query("-version").await?;
+    fn check_version(&self, text: &str) -> Result<Version, UnfitFfmpeg> {
         let Some(version) = text.lines().find_map(parse_version) else {
             return Err(self.describe_failure("it does not print its version".to_owned()));
         };
@@ -118,7 +119,7 @@ impl Binary {
         Ok(version)
     }
 
-    /// Returns what it prints for an option.
+    /// Returns its banner, followed by what it prints for an option.
     async fn query(&self, option: &str) -> Result<String, UnfitFfmpeg> {
         self.run(option).await.map_err(|error| self.describe_failure(format!("{error:#}")))
     }
@@ -132,7 +133,7 @@ impl Binary {
         let log = String::from_utf8_lossy(&output.stderr);
         let last_line = log.lines().last().unwrap_or("no message");
         anyhow::ensure!(output.status.success(), "{last_line} ({})", output.status);
-        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        Ok(format!("{log}{}", String::from_utf8_lossy(&output.stdout)))
     }
 
     fn describe_failure(&self, reason: String) -> UnfitFfmpeg {

@@ -20,13 +20,14 @@ use vp_media::package::hls;
 use vp_media::plan::indexing::divide_file;
 use vp_media::plan::job::{JobPlan, Probe, scale_limits};
 use vp_media::plan::sample::SamplePlan;
+use vp_media::plan::trial::TrialPlan;
 
 use crate::edits;
 use crate::failure::Failure;
 use crate::ffprobe::Ffprobe;
 use crate::probe::Prober;
 use crate::scratch::Scratch;
-use crate::task_list::{list_indexing_stages, list_tasks};
+use crate::task_list::{create_trial_task, list_indexing_stages, list_tasks};
 use crate::transcoder::Transcoder;
 use crate::upload::{BlockingReader, UploadReader};
 
@@ -127,10 +128,13 @@ impl Transcoder {
         };
         // Kafka's traffic can cost as much as transcoding, so only uploads send their bytes.
         let sends_bytes = submitted.input.upload().is_some();
+        let is_small = object.size <= settings.kafka_bytes;
         let probe = Box::pin(self.probe(&prober, &mut upload, settings, sends_bytes)).await?;
-        let indexing = match probe {
-            Some(_) => Vec::new(),
-            None => self.plan_indexing(&upload, settings).await?,
+        let trial = probe.clone().and_then(|probe| TrialPlan::new(&recipe, probe));
+        let indexing = match (&probe, &trial) {
+            (_, Some(trial)) => vec![vec![create_trial_task(&upload, trial, is_small)]],
+            (Some(_), None) => Vec::new(),
+            (None, None) => self.plan_indexing(&upload, settings).await?,
         };
 
         let unprobed = Plan {
@@ -145,7 +149,10 @@ impl Transcoder {
             planning: None,
             spec: JobSpec { recipe, limits, source: None },
         };
-        let mut work = plan_work(unprobed, probe, indexing)?;
+        let mut work = match probe {
+            Some(probe) if trial.is_some() => postpone_work(unprobed, probe, indexing)?,
+            probe => plan_work(unprobed, probe, indexing)?,
+        };
         work.files.extend(watermark.map(|png| (keys::artifact(job, WATERMARK), png)));
 
         // Nothing would remove the files of a job that has ended while it was probed.
@@ -294,6 +301,19 @@ pub(crate) fn plan_work(
     plan.duration_s = source.as_ref().map(Source::video_duration_s);
     plan.spec.source = source;
     Ok(PlannedWork { job: Job { plan, tasks }, files })
+}
+
+/// Leaves the plan to the worker that runs the trial, because Lambda has no encoder. A job that
+/// must fail still does so at once, and the fallback gets the cost by which the cluster scales.
+fn postpone_work(
+    plan: Plan,
+    probe: Probe,
+    indexing: Vec<Vec<Task>>,
+) -> Result<PlannedWork, Failure> {
+    let cost_s = JobPlan::new(&plan.spec.recipe, &plan.spec.limits, probe)?.unchunked_cost_s;
+    let mut work = plan_work(plan, None, indexing)?;
+    work.job.tasks.unchunked.cost_s = cost_s;
+    Ok(work)
 }
 
 /// Divides an upload into blocks for Kafka, with hashes by which tasks can verify them.

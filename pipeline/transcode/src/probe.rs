@@ -45,7 +45,7 @@ impl Scan {
             Err(MediaError::Bad(reason)) => Err(reason.to_string()),
             Err(MediaError::Io(error)) => return Err(error.into()),
         };
-        Ok(Probe { source: self.source, index })
+        Ok(Probe::new(self.source, index))
     }
 }
 
@@ -90,7 +90,7 @@ impl Prober<'_> {
         let Some(report) = report else { return Ok(None) };
 
         let (source, index) = index.describe(report.parse_header()?, report.packets)?;
-        Ok(Some(Probe { source, index: Ok(index) }))
+        Ok(Some(Probe::new(source, Ok(index))))
     }
 
     /// Lists all packets of the upload. Returns `None` if there are too many to be transferred.

@@ -3,9 +3,10 @@
 use std::ops::Range;
 
 use vp_jobs::plan::PlannedUpload;
-use vp_jobs::tasks::{PLAN_TASK, Task, Tasks};
+use vp_jobs::tasks::{PLAN_TASK, TRIAL_TASK, Task, Tasks};
 use vp_media::model::task::{CaptionStep, IndexPart, UNCHUNKED_TASK, Work};
 use vp_media::plan::chunks::{ChunkPlan, ChunkTask};
+use vp_media::plan::trial::TrialPlan;
 
 use crate::upload::find_blocks;
 
@@ -31,6 +32,13 @@ pub fn list_indexing_stages(
         create_task(&format!("index-{number:05}"), part.fetched.clone(), Work::Index(part))
     });
     vec![index_tasks.collect(), vec![Task::new(PLAN_TASK, 0.0, plan)]]
+}
+
+/// Creates the task that runs a trial, and then plans the job.
+pub fn create_trial_task(upload: &PlannedUpload, trial: &TrialPlan, is_small: bool) -> Task {
+    let byte_ranges = trial.excerpts.iter().flat_map(|excerpt| &excerpt.slice.ranges);
+    let task = Task::new(TRIAL_TASK, trial.estimate_cost_s(), Work::Plan { is_small });
+    Task { blocks: list_blocks(byte_ranges, upload.block_bytes), ..task }
 }
 
 /// Lists the tasks that are known when an upload is planned. `chunks` may be empty.
@@ -68,12 +76,18 @@ pub fn list_tasks(
 
 fn create_chunk_task(chunk: &ChunkTask, block_bytes: u64) -> Task {
     let byte_ranges = chunk.work.input().into_iter().flat_map(|input| &input.ranges);
+    let task = Task::new(&chunk.name, chunk.cost_s, chunk.work.clone());
+    Task { start_s: chunk.start_s, blocks: list_blocks(byte_ranges, block_bytes), ..task }
+}
+
+fn list_blocks<'a>(
+    byte_ranges: impl Iterator<Item = &'a Range<u64>>,
+    block_bytes: u64,
+) -> Vec<u64> {
     let mut blocks: Vec<_> =
         byte_ranges.flat_map(|range| find_blocks(range, block_bytes)).collect();
     blocks.dedup();
-
-    let task = Task::new(&chunk.name, chunk.cost_s, chunk.work.clone());
-    Task { start_s: chunk.start_s, blocks, ..task }
+    blocks
 }
 
 pub fn create_caption_task(step: CaptionStep, cost_s: f64) -> Task {

@@ -94,6 +94,8 @@ pub struct Exit {
     /// ffmpeg skips a packet that it cannot decode, and still succeeds.
     pub has_skipped_packets: bool,
     pub largest_frame: Option<Size>,
+    /// The frames of the chunk, or of the entire file, that ffmpeg has decoded.
+    pub frames: u64,
     pub has_closed_captions: bool,
 }
 
@@ -101,6 +103,7 @@ impl Exit {
     fn add_log_line(&mut self, line: &str) {
         if let Some(size) = parse_frame_size(line) {
             self.has_frame_since_error = true;
+            self.frames += 1;
             if self.largest_frame.is_none_or(|largest| size.pixels() > largest.pixels()) {
                 self.largest_frame = Some(size);
             }

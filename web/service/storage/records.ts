@@ -40,6 +40,7 @@ export const EXPORT_SPEC = {
           "hls": {
             "audio": {"bitrate_kbps": 128},
             "heights": [1080, 720, 480, 360],
+            "is_fitted": true,
             "videos": [
               {"codec": "h264", "crf": 24, "effect": "none", "preset": "veryfast", "threads": 2},
             ],
@@ -418,6 +419,8 @@ export interface RowsProgress {
 
 // One track of the source, and what has become of it.
 export interface SourceTrack {
+  // Sentences that say why it is copied or encoded, and which renditions or frames are left out.
+  decisions?: string[];
   // What the track is, such as `audio, ac3, 6 channels, eng`.
   description: string;
   // Where the track is in the outputs, or why it is not.

@@ -44,12 +44,16 @@ export interface Clip {
   durationS: number;
   recipe?: string;
   hasCue?: boolean;
+  /** Options that replace the usual ones of x264. */
+  x264?: string[];
+  /** What the job must say about its tracks. */
+  decisions?: RegExp[];
 }
 
 export const video = (seconds: number, rate = 10) =>
   lavfi(`testsrc2=size=128x72:rate=${rate}:duration=${seconds}`);
 export const audio = (seconds: number) => lavfi(`sine=sample_rate=16000:duration=${seconds}`);
-const lavfi = (source: string) => ["-f", "lavfi", "-i", source];
+export const lavfi = (source: string) => ["-f", "lavfi", "-i", source];
 
 const directory = mkdtempSync(path.join(tmpdir(), "vp-players-"));
 writeFileSync(path.join(directory, "cue.srt"), "1\n00:00:01,000 --> 00:00:03,000\nHello\n");
@@ -84,8 +88,11 @@ export async function checkPlayers(clip: Clip): Promise<void> {
     promisify(execFile)(binary, args, { cwd: directory, timeout: DEADLINE_MS });
   const output = `${clip.name}-output`;
   const h264 = ["-c:v", "libx264", "-preset", "ultrafast", "-pix_fmt", "yuv420p", "-g", "20"];
+  h264.push(...(clip.x264 ?? []));
   await run("ffmpeg", ["-nostdin", "-v", "error", ...clip.ffmpeg, ...h264, clip.name]);
-  await run(TRANSCODER, ["run", clip.name, "--recipe", clip.recipe ?? "hls", "--output", output]);
+  const options = ["--recipe", clip.recipe ?? "hls", "--output", output, "--json"];
+  const { stdout } = await run(TRANSCODER, ["run", clip.name, ...options]);
+  for (const decision of clip.decisions ?? []) assert.match(stdout, decision);
 
   const faults = await Promise.all(
     PLAYS.map(async ([player, manifest]) => {

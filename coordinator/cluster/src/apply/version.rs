@@ -8,12 +8,13 @@
 //! | version | rules |
 //! |---|---|
 //! | 0 | the first release |
+//! | 1 | as 0, but the plans of jobs can copy tracks, and leave out renditions and frames |
 
 use super::events::Events;
 use crate::model::{COORDINATORS, ClusterState, Command, EventKind, Rejection, ResizeStatus};
 
 /// The newest version that this binary supports. It stops when a newer one comes into force.
-pub const LATEST: u32 = 0;
+pub const LATEST: u32 = 1;
 
 /// In the name of a machine image, this precedes the newest version that its binaries support.
 const IMAGE_LABEL: &str = "/apply-version-";

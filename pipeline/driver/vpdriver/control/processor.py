@@ -209,7 +209,7 @@ class Processor:
     def _update_batch_jobs_at_once(self) -> None:
         """A long video fills many cores, and all its tasks are in memory while it waits."""
         task_counts = [
-            len(job.encoding_tasks)
+            len(job.encoding_tasks) + job.estimate_unplanned_tasks()
             for job in self.registry.active_jobs.values()
             if job.is_batch and isinstance(job, UploadJob)
         ]
@@ -302,7 +302,8 @@ class Processor:
             rows_cores = math.ceil(rows_s / self.target_s)
             return Work(self.target_s * live_cores + rows_s, live_cores + rows_cores)
         if costs_s := job.estimate_costs_s():
-            return Work(sum(costs_s) + job.estimate_following_s(), len(costs_s))
+            tasks = len(costs_s) + job.estimate_unplanned_tasks()
+            return Work(sum(costs_s) + job.estimate_following_s(), tasks)
         return MIN_WORK
 
     def count_jobs(self) -> dict[str, int]:

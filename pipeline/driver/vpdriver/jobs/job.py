@@ -361,6 +361,10 @@ class Job:
         """Estimates the CPU seconds of work without tasks yet, such as a batch's next videos."""
         return 0
 
+    def estimate_unplanned_tasks(self) -> int:
+        """Estimates how many more tasks the job gets once its trial or its indexing has ended."""
+        return 0
+
     def estimate_rows_s(self, horizon_s: float) -> float:
         """Estimates the CPU seconds of the rows that a broadcast needs within the horizon."""
         return 0

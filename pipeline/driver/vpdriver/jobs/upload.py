@@ -16,6 +16,8 @@ from .stalls import Stall
 SHORT_VIDEO_S = 60
 # A task that is expected to index for longer than this reads all of a large file.
 LONG_INDEXING_S = 30
+# This is about the CPU time of a chunk of 1080p.
+CHUNK_COST_S = 15
 
 
 def is_short(plan: Plan) -> bool:
@@ -162,6 +164,11 @@ class UploadJob(Job):
     @property
     def encoding_tasks(self) -> list[Task]:
         return self.chunks or [self.tasks["unchunked"]]
+
+    def estimate_unplanned_tasks(self) -> int:
+        if self.stage is not Stage.INDEX or self.is_sample:
+            return 0
+        return int(self.tasks["unchunked"]["cost_s"] / CHUNK_COST_S)
 
     def estimate_following_s(self) -> float:
         """The videos of a batch that are no jobs yet are assumed to cost as much as this one."""

@@ -402,6 +402,8 @@ class Segment(TypedDict):
 # One track of the source, and what has become of it.
 @final
 class SourceTrack(TypedDict):
+    # Sentences that say why it is copied or encoded, and which renditions or frames are left out.
+    decisions: NotRequired[list[str]]
     # What the track is, such as `audio, ac3, 6 channels, eng`.
     description: str
     # Where the track is in the outputs, or why it is not.

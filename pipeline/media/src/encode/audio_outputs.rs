@@ -21,6 +21,14 @@ impl AudioOutputs<'_> {
     pub fn encode_renditions(&self, gains: &[Gain]) -> Args {
         let mut args = Args::new();
         for (index, rendition) in self.renditions.audios.iter().enumerate() {
+            if rendition.is_copy {
+                // The track is decoded only to reveal any damage.
+                let stream = self.locate(&self.source.audio_tracks[rendition.track_index].stream);
+                args.extend(
+                    stream.into_iter().flat_map(|map| args!["-map", map, "-f", "null", "-"]),
+                );
+                continue;
+            }
             let gain = gains.get(rendition.track_index);
             if let Some(filters) = self.filter_track(rendition.track_index, gain) {
                 args.extend(self.map_track(rendition.track_index, filters, index));

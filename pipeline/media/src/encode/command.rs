@@ -233,26 +233,30 @@ impl Commands<'_> {
     }
 }
 
-/// Tiles the raw images in [`INPUT`] into JPEG sheets. For a poster, the input is a single image.
-pub fn tile_sheets(stills: &Stills) -> Args {
-    let Stills { size: Size { width, height }, columns, rows, .. } = stills;
-    // Thumbnails have no border, because the coordinates in their WebVTT cues assume none.
-    let border = if stills.purpose == Purpose::ContactSheet { 4 } else { 0 };
-    let tile = if columns * rows > 1 {
-        format!("tile={columns}x{rows}:padding={border}:margin={border}")
-    } else {
-        "null".to_owned()
-    };
+/// Tiles each series of raw images in its [`files::stills_file`] into JPEG sheets. For a poster,
+/// that is a single image. One ffmpeg does all, because it takes longer to start than to encode.
+pub fn tile_sheets<'a>(all_stills: impl IntoIterator<Item = &'a Stills>) -> Args {
+    let mut inputs = Args::new();
+    let mut outputs = Args::new();
+    for (series, stills) in all_stills.into_iter().enumerate() {
+        let Stills { size: Size { width, height }, columns, rows, .. } = stills;
+        inputs.extend(args!["-f", "rawvideo", "-pix_fmt", "yuvj420p"]);
+        inputs.extend(args!["-video_size", format!("{width}x{height}")]);
+        inputs.extend(args!["-i", files::stills_file(series)]);
 
-    [
-        args!["-f", "rawvideo", "-pix_fmt", "yuvj420p"],
-        args!["-video_size", format!("{width}x{height}"), "-i", INPUT],
-        args!["-vf", format!("setsar=1,{tile}")],
-        args!["-c:v", "mjpeg", "-q:v", 3, "-dct", "int", "-threads:v", 1],
-        encoders::strip_metadata(),
-        args!["-f", "image2", "-start_number", 0, files::sheet_file("%d")],
-    ]
-    .concat()
+        // Thumbnails have no border, because the coordinates in their WebVTT cues assume none.
+        let border = if stills.purpose == Purpose::ContactSheet { 4 } else { 0 };
+        let tile = if columns * rows > 1 {
+            format!("tile={columns}x{rows}:padding={border}:margin={border}")
+        } else {
+            "null".to_owned()
+        };
+        outputs.extend(args!["-map", series, "-vf", format!("setsar=1,{tile}")]);
+        outputs.extend(args!["-c:v", "mjpeg", "-q:v", 3, "-dct", "int", "-threads:v", 1]);
+        outputs.extend(encoders::strip_metadata());
+        outputs.extend(args!["-f", "image2", "-start_number", 0, files::sheet_file(series, "%d")]);
+    }
+    [inputs, outputs].concat()
 }
 
 /// Measures the loudness and the true peak of an audio rendition that was encoded from `track`.

@@ -6,6 +6,7 @@ use std::fmt;
 
 use crate::encode::args::Args;
 use crate::encode::filters::matrix::MatrixConversion;
+use crate::encode::filters::scaling::{RESIZE, SCALER_FLAGS};
 
 /// The major and minor version of libavformat, which development builds of ffmpeg also state.
 pub type Version = (u32, u32);
@@ -22,7 +23,6 @@ const NEW_OPTIONS: [(&str, Version); 2] = [("-bsf:", (61, 0)), ("-apply_cropping
 const NEEDS_ONE_GRAPH: Version = (63, 0);
 
 const FILTER_OPTIONS: [&str; 3] = ["-filter_complex", "-vf", "-af"];
-const ENCODER_OPTIONS: [&str; 3] = ["-c:v", "-c:a", "-c:s"];
 
 /// Returns the first version that accepts this argument, unless all do.
 pub fn find_required_version(argument: &str) -> Option<Version> {
@@ -32,7 +32,7 @@ pub fn find_required_version(argument: &str) -> Option<Version> {
 
 /// Reads the version from a line of `ffmpeg -version`, such as `libavformat 61.  7.103 / …`.
 pub fn parse_version(line: &str) -> Option<Version> {
-    let mut numbers = line.strip_prefix("libavformat")?.split('.').map(str::trim);
+    let mut numbers = line.trim_start().strip_prefix("libavformat")?.split('.').map(str::trim);
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
 
@@ -81,10 +81,12 @@ pub struct Build {
 }
 
 impl Build {
-    /// Reads what ffmpeg prints for `-filters` and `-encoders`.
-    pub fn parse(version: Version, filters: &str, encoders: &str) -> Self {
-        let filters = parse_names(filters).map(Component::Filter);
-        let encoders = parse_names(encoders).map(Component::Encoder);
+    /// Reads what ffmpeg prints for `-filters`, with its banner. That has the options with which it
+    /// was built, and so names the encoders that need a library.
+    pub fn parse(version: Version, answer: &str) -> Self {
+        let filters = parse_names(answer).map(Component::Filter);
+        let libraries = answer.split_whitespace().filter_map(|word| word.strip_prefix("--enable-"));
+        let encoders = libraries.map(|name| Component::Encoder(name.to_owned()));
         Self { version, components: filters.chain(encoders).collect() }
     }
 
@@ -106,7 +108,7 @@ impl Build {
         for [option, value] in arguments.array_windows() {
             if FILTER_OPTIONS.contains(&option.as_str()) {
                 used.extend(list_filters(value).into_iter().map(Component::Filter));
-            } else if ENCODER_OPTIONS.contains(&option.as_str()) && value != "copy" {
+            } else if option == "-c:v" && value.starts_with("lib") {
                 used.insert(Component::Encoder(value.clone()));
             }
         }
@@ -114,7 +116,7 @@ impl Build {
     }
 }
 
-/// Each line has flags, a name and a description. The legend above them yields no valid name.
+/// Each line has flags, a name and a description. Those above yield no valid name.
 fn parse_names(listing: &str) -> impl Iterator<Item = String> {
     listing.lines().filter_map(|line| line.split_whitespace().nth(1)).map(str::to_owned)
 }
@@ -163,6 +165,7 @@ fn find_head(graph: &str) -> Option<&str> {
 /// Leaves only the conversions that `scale` cannot do, which are those through linear light.
 fn replace_zscale(mut argument: String) -> String {
     if argument.contains("zscale") {
+        argument = argument.replace(RESIZE, &format!("scale=flags={SCALER_FLAGS}:"));
         for conversion in MatrixConversion::list_all() {
             argument = argument.replace(&conversion.with_zscale(), &conversion.with_scale());
         }
@@ -197,9 +200,9 @@ mod tests {
     use crate::model::colours::Matrix;
 
     /// ffmpeg 8 has dropped the third flag.
-    const FILTERS: &str = "Filters:\n  T.. = Timeline support\n ..C scale  V->V  Scale.\n \
+    const FILTERS: &str = "  configuration: --enable-gpl --enable-libsvtav1\n\
+                           Filters:\n  T.. = Timeline support\n ..C scale  V->V  Scale.\n \
                            TS overlay  VV->V  Overlay.\n .. split  V->N  Pass on.";
-    const ENCODERS: &str = "Encoders:\n V..... = Video\n ------\n A....D aac  AAC";
 
     #[test]
     fn each_version_gets_the_options_that_it_knows() {
@@ -219,9 +222,9 @@ mod tests {
     fn the_missing_filters_and_encoders_of_a_command_are_found() {
         let graph = "sws_flags=area;[0:v]scale=w='min(1,2)':h=2,split[a][b];[a][b]overlay,hflip[c]";
         let mut command = args!["-c:0", "libvpx", "-filter_complex", graph, "-af", "apad"];
-        command.extend(args!["-c:v", "libx264", "-c:a", "aac", "-c:s", "copy"]);
+        command.extend(args!["-c:v", "libx264", "-c:v", "libsvtav1", "-c:a", "aac"]);
 
-        let missing = Build::parse(MIN_VERSION, FILTERS, ENCODERS).find_missing(&command);
+        let missing = Build::parse(MIN_VERSION, FILTERS).find_missing(&command);
 
         let expected = [
             Component::Filter("apad".to_owned()),
@@ -239,7 +242,7 @@ mod tests {
             args!["-filter_complex", "[0:2]apad[c]"],
         ]
         .concat();
-        let adapt = |version| Build::parse(version, FILTERS, ENCODERS).adapt(command.clone());
+        let adapt = |version| Build::parse(version, FILTERS).adapt(command.clone());
 
         assert_eq!(adapt((62, 12)), command);
         let expected = "-filter_complex sws_flags=area;[0:1]split=2[graph0][graph1];\
@@ -249,8 +252,8 @@ mod tests {
 
     #[test]
     fn scale_converts_a_matrix_only_where_zscale_is_missing() {
-        let with_zscale = Build::parse(MIN_VERSION, " .S zscale  V->V  Resize.", "");
-        let without_zscale = Build::parse(MIN_VERSION, FILTERS, "");
+        let with_zscale = Build::parse(MIN_VERSION, " .S zscale  V->V  Resize.");
+        let without_zscale = Build::parse(MIN_VERSION, FILTERS);
 
         for conversion in MatrixConversion::list_all() {
             let command = args!["-vf", conversion.with_zscale()];

@@ -3,12 +3,15 @@
 use crate::encode::args::{Args, args};
 use crate::encode::files::{audio_file, video_file};
 use crate::model::recipe::Codec;
-use crate::model::renditions::{AudioRendition, VideoRendition};
+use crate::model::renditions::AudioRendition;
 use crate::model::source::Timing;
 use crate::model::time::{SEGMENT_OFFSET_S, TimeBase, to_f64};
+use crate::model::video_rendition::VideoRendition;
 
 /// The keyframe interval of HLS variants and of AV1 in an unchunked transcode.
-const KEYFRAME_INTERVAL_S: f64 = 5.99;
+pub(super) const KEYFRAME_INTERVAL_S: f64 = 5.99;
+/// This is x264's default for the frames between keyframes.
+const X264_KEYINT: f64 = 250.0;
 /// SVT-AV1's `mbr-overshoot-pct`. With version 2.3, grain takes 130 % of the cap at the default of
 /// 50, and 83 % at 0.
 const AV1_OVERSHOOT_PERCENT: u32 = 15;
@@ -35,7 +38,7 @@ pub(super) fn encode_video(
 
     let mut args = match settings.codec {
         Codec::H264 => configure_x264(timing, video, scope, threads),
-        Codec::Av1 => configure_svt_av1(timing, video.max_kbps, scope, threads),
+        Codec::Av1 => configure_svt_av1(timing, video, scope, threads),
     };
     args.extend(args!["-preset", settings.preset, "-crf", settings.crf, "-fps_mode", "vfr"]);
     args.extend(set_time_base(timing));
@@ -46,7 +49,7 @@ pub(super) fn encode_video(
 
 fn configure_x264(timing: &Timing, video: &VideoRendition, scope: Scope, threads: u32) -> Args {
     let max_kbps = video.max_kbps;
-    let rate = timing.encoder_rate();
+    let rate = video.encoder_rate(timing);
     // With `stitchable`, all chunks have the same parameter sets.
     let mut params =
         format!("stitchable=1:cpu-independent=1:fps={}/{}", rate.numer(), rate.denom());
@@ -55,42 +58,53 @@ fn configure_x264(timing: &Timing, video: &VideoRendition, scope: Scope, threads
     // ones are chosen for their speed alone.
     if video.settings.preset == "veryfast" {
         params += ":trellis=1";
+        // Not splitting predicted macroblocks saved a tenth of the CPU time on six real clips, for
+        // about 2% more bytes. That pays for a ladder, most of whose variants are rarely watched.
+        if max_kbps.is_some() {
+            params += ":partitions=i8x8,i4x4";
+        }
     }
     if timing.is_constant {
         params += ":force-cfr=1";
     }
-    if scope == Scope::Chunk || max_kbps.is_some() {
-        params += ":keyint=infinite";
-    }
+    params += ":keyint=infinite";
     if let Some(kbps) = max_kbps {
         params += &format!(":scenecut=0:vbv-maxrate={kbps}:vbv-bufsize={kbps}");
     }
 
     let mut args = args!["-c:v", "libx264", "-threads:v", threads];
-    // Only HLS variants have a cap, and they all need their keyframes at the same times.
-    if scope == Scope::Unchunked && max_kbps.is_some() {
-        let is_due =
-            format!("if(isnan(prev_forced_t),1,gte(t,prev_forced_t+{KEYFRAME_INTERVAL_S}))");
+    // Keyframes follow the clock, because repeated frames may be left out. Only HLS variants have a
+    // cap, and they all need their keyframes at the same times.
+    if scope == Scope::Unchunked {
+        let interval_s = match max_kbps {
+            Some(_) => KEYFRAME_INTERVAL_S,
+            None => (X264_KEYINT / to_f64(rate) * 100.0).floor() / 100.0,
+        };
+        let is_due = format!("if(isnan(prev_forced_t),1,gte(t,prev_forced_t+{interval_s}))");
         args.extend(args!["-force_key_frames", format!("expr:{is_due}")]);
     }
-    if !timing.allows_b_frames() {
+    if !video.has_b_frames(timing) {
         args.extend(args!["-bf", 0]);
+    }
+    // Captions that lack the parts in the dropped frames would be garbled.
+    if video.is_rate_limited {
+        args.extend(args!["-a53cc", 0]);
     }
     args.extend(args!["-x264-params", params]);
     args
 }
 
-fn configure_svt_av1(timing: &Timing, max_kbps: Option<u32>, scope: Scope, threads: u32) -> Args {
-    let rate = timing.encoder_rate().max(1.into());
+fn configure_svt_av1(timing: &Timing, video: &VideoRendition, scope: Scope, threads: u32) -> Args {
+    let rate = video.encoder_rate(timing).max(1.into());
     // The interval is given in frames, because ffmpeg 5 cannot force a keyframe in this encoder.
     let keyint = match scope {
         Scope::Chunk => -1.0,
-        Scope::Unchunked => (KEYFRAME_INTERVAL_S * to_f64(timing.encoder_rate())).ceil(),
+        Scope::Unchunked => (KEYFRAME_INTERVAL_S * to_f64(video.encoder_rate(timing))).ceil(),
     };
 
     let mut params =
         format!("lp={threads}:fps-num={}:fps-denom={}:keyint={keyint}", rate.numer(), rate.denom());
-    if let Some(kbps) = max_kbps {
+    if let Some(kbps) = video.max_kbps {
         params += &format!(":mbr={kbps}:mbr-overshoot-pct={AV1_OVERSHOOT_PERCENT}");
     }
     args!["-c:v", "libsvtav1", "-svtav1-params", params]

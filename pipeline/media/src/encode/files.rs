@@ -48,9 +48,14 @@ pub fn still_file(series: usize, number: impl Display) -> String {
     format!("still-{series}-{number}.raw")
 }
 
+/// Names all raw images of a series, from which its JPEGs are made.
+pub fn stills_file(series: usize) -> String {
+    format!("stills-{series}.raw")
+}
+
 /// Names one JPEG of tiled stills. `number` can also be ffmpeg's pattern `%d`.
-pub fn sheet_file(number: impl Display) -> String {
-    format!("sheet-{number}.jpg")
+pub fn sheet_file(series: usize, number: impl Display) -> String {
+    format!("sheet-{series}-{number}.jpg")
 }
 
 /// Names the list of the packets that a task has read from an audio track.

@@ -35,6 +35,9 @@ pub(super) fn set_threads(count: u32) -> Args {
 /// deliver the frames that ffmpeg 5 does (see [`crate::encode::compatibility`]).
 pub(super) fn configure_video(track: &VideoTrack, specifier: &str) -> Args {
     let mut args = Args::new();
+    if track.turn.is_some() {
+        args.extend(args!["-noautorotate"]);
+    }
     if track.crop.is_some() {
         args.extend(args![format!("-apply_cropping:{specifier}"), "codec"]);
     }

@@ -43,7 +43,7 @@ impl LiveCommands<'_> {
     /// Lists the passes that encode the chunk, without the `dropped_renditions` largest videos.
     pub fn list_passes(&self, dropped_renditions: usize, inputs: LiveInputs) -> Vec<Pass> {
         let Surroundings { chunk, .. } = self.around;
-        if chunk.is_end_marker() || self.job.renditions.copies_video {
+        if chunk.is_end_marker() || self.job.renditions.copies_video() {
             let ffmpeg = self.encode(LiveInputs { has_video: false, ..inputs }, &[]);
             return vec![Pass { ffmpeg, function: None }];
         }
@@ -231,6 +231,7 @@ impl LiveCommands<'_> {
         let mut filters = vec!["showinfo=checksum=0".to_owned()];
         filters.extend(scaling::clear_refused_matrix(self.track));
         filters.extend(timing::deinterlace(self.track));
+        filters.extend(scaling::turn(self.track));
         if self.is_own(chunk) {
             // Each frame gets a key, because the filter prints only frames that have metadata.
             filters.push("metadata=add:key=decoded:value=1".to_owned());

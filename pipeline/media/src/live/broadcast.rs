@@ -59,6 +59,9 @@ pub fn adapt_recipe(mut own: Recipe) -> Result<Recipe, String> {
             Kind::Hls { videos, .. } if videos.iter().any(|video| video.codec != Codec::H264) => {
                 return refuse(&format!("{name} has AV1"));
             }
+            Kind::Hls { videos, .. } if videos.iter().any(|video| video.max_fps.is_some()) => {
+                return refuse(&format!("{name} has max_fps"));
+            }
             Kind::Hls { .. } => has_ladder = true,
             kind => return refuse(&format!("{name} is of the kind {}", kind.name())),
         }
@@ -100,7 +103,7 @@ pub fn estimate_cost_s(
         EntryPoint::Rows => Renditions::default(),
         EntryPoint::Transform => renditions.clone(),
     };
-    if renditions.copies_video {
+    if renditions.copies_video() {
         own.videos.clear();
     }
     own.functions.clone_from(&renditions.functions);
@@ -120,8 +123,8 @@ pub fn plan_renditions(recipe: &Recipe, source: &Source) -> Result<Renditions, B
         LiveVideo::Ladder => {}
         LiveVideo::None => return Ok(renditions),
         LiveVideo::Copy => {
-            renditions.copies_video = true;
             renditions.videos.truncate(1);
+            renditions.videos[0].is_copy = true;
             renditions.videos[0].size = video_track(source)?.size;
             renditions.packages.retain(|(_, package)| matches!(package, Package::Rows { .. }));
         }

@@ -2,7 +2,8 @@
 //!
 //! A job applies a [`recipe`] and its [`edits`] to a [`source`], which [`trim`] may shorten first.
 //! Together they determine the [`renditions`] and [`stills`] to encode, within the [`limits`] that
-//! the operator has set. Each [`task`] does one part of that work.
+//! the operator has set. [`ladder`] fits these to what planning has noted in [`fitting`]. Each
+//! [`task`] does one part of the work.
 //!
 //! Many of these types are stored as JSON in a job's plan, so their field names are a file format.
 
@@ -10,7 +11,9 @@ pub mod aac;
 pub mod colours;
 pub mod cue;
 pub mod edits;
+pub mod fitting;
 pub mod function;
+pub mod ladder;
 pub mod language;
 pub mod limits;
 pub mod live_chunk;
@@ -23,4 +26,5 @@ pub mod task;
 pub mod time;
 pub mod tracks;
 pub mod trim;
+pub mod video_rendition;
 pub mod warning;

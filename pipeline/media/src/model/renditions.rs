@@ -1,68 +1,31 @@
 //! Works out what must be encoded to apply a recipe to a source. A *rendition* is one encoding of
 //! one track, and outputs that need the same rendition share it.
 
-use std::cmp::Reverse;
 use std::ops::Range;
 
 use num_rational::Rational64;
 
 use crate::error::{BadVideo, bad};
-use crate::model::colours::Matrix;
 use crate::model::edits::Watermark;
 use crate::model::function::{AppliedFunction, EntryPoint};
-use crate::model::recipe::{AudioSettings, Codec, Excerpt, Kind, Recipe, VideoSettings};
-use crate::model::source::{AudioTrack, Size, Source, Timing, VideoTrack};
+use crate::model::ladder::{Decisions, Fitter};
+use crate::model::recipe::{AudioSettings, Codec, Kind, Output, Recipe};
+use crate::model::source::{AudioTrack, Size, Source};
 use crate::model::stills::Stills;
-use crate::model::time::to_f64;
+use crate::model::video_rendition::VideoRendition;
 
-/// A 1080p HLS variant is capped a little above Apple's authoring specification (7,800 kbit/s).
-const MAX_KBPS_AT_1080P: f64 = 8000.0;
-/// The cap grows with this power of the pixel count, because larger frames compress better.
-const PIXEL_EXPONENT: f64 = 0.8;
-/// The cap is multiplied by this for more than 30 frames per second.
-const HIGH_FRAME_RATE_FACTOR: f64 = 1.5;
-/// AV1 gets this fraction of the bitrate of H.264.
-const AV1_BITRATE_FACTOR: f64 = 0.7;
-/// Caps are rounded coarsely, so that the last digit of `powf` cannot change the output.
-const CAP_STEP_KBPS: u32 = 50;
-const MIN_CAP_KBPS: u32 = 200;
-/// SVT-AV1 refuses frames with a shorter side.
-const AV1_MIN_SIDE: f64 = 64.0;
 /// A second transcode is worthwhile if it multiplies the number of pixels by more than this.
 const MIN_ENLARGEMENT: f64 = 1.2;
-
-#[derive(Clone, Debug, PartialEq)]
-pub struct VideoRendition {
-    pub size: Size,
-    pub matrix: Matrix,
-    pub settings: VideoSettings,
-    /// The part of the timeline that is encoded, in seconds, or `None` for all of it.
-    pub excerpt: Option<Range<f64>>,
-    /// An excerpt of a slide show repeats frames, because one frame can outlast the excerpt.
-    pub repeats_frames: bool,
-    /// The bitrate cap. Only HLS variants have one, and their keyframes are aligned.
-    pub max_kbps: Option<u32>,
-}
-
-impl VideoRendition {
-    /// Returns whether decode order can differ from presentation order. It never does for AV1,
-    /// which hides the reordering inside its samples.
-    pub fn has_b_frames(&self, timing: &Timing) -> bool {
-        self.settings.codec == Codec::H264 && timing.allows_b_frames()
-    }
-
-    /// Returns whether the rendition covers any of this interval of the timeline.
-    pub fn overlaps(&self, span_s: &Range<f64>) -> bool {
-        let Some(excerpt) = &self.excerpt else { return true };
-        excerpt.start < span_s.end && span_s.start < excerpt.end
-    }
-}
+/// Without its repeats, a shorter video could have too few frames for B-frames.
+const MIN_THINNED_S: f64 = 4.0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AudioRendition {
     /// An index into [`Source::audio_tracks`].
     pub track_index: usize,
     pub settings: AudioSettings,
+    /// The rendition has the packets of the source.
+    pub is_copy: bool,
 }
 
 /// The renditions that make up one output, as indexes into the lists of [`Renditions`].
@@ -96,8 +59,11 @@ pub struct Renditions {
     pub loudness_lufs: Option<f64>,
     /// The recipe asks for captions, but the source has no audio.
     pub lacks_captions: bool,
-    /// The only video rendition of this broadcast has the packets of the source.
-    pub copies_video: bool,
+    /// Frames that repeat the previous one are left out of the encoded videos, except excerpts.
+    pub drops_repeats: bool,
+    /// A task has met closed captions, so it drops only the frames that `max_fps` demands.
+    pub saves_closed_captions: bool,
+    pub decisions: Decisions,
 }
 
 impl Renditions {
@@ -113,7 +79,7 @@ impl Renditions {
 
         let mut renditions = Self { watermark: recipe.edits.watermark.clone(), ..Self::default() };
         for output in &recipe.outputs {
-            if let Some(package) = renditions.add_output(recipe, &output.kind, source) {
+            if let Some(package) = renditions.add_output(recipe, output, source) {
                 renditions.packages.push((output.name.clone(), package));
             }
         }
@@ -125,6 +91,7 @@ impl Renditions {
         if !renditions.audios.is_empty() {
             renditions.loudness_lufs = recipe.edits.loudness_lufs;
         }
+        renditions.drops_repeats = renditions.may_drop_repeats(source);
 
         if renditions.packages.is_empty() {
             if source.video_track.is_none() {
@@ -138,15 +105,23 @@ impl Renditions {
     }
 
     /// Adds the renditions that an output needs. Returns `None` if the source has no track for it.
-    fn add_output(&mut self, recipe: &Recipe, kind: &Kind, source: &Source) -> Option<Package> {
+    fn add_output(&mut self, recipe: &Recipe, output: &Output, source: &Source) -> Option<Package> {
         let track = source.video_track.as_ref();
         let duration_s = source.video_duration_s();
-        match kind {
+        let mut fitter = Fitter {
+            recipe,
+            source,
+            output_name: &output.name,
+            is_hls: matches!(output.kind, Kind::Hls { .. }),
+            decisions: &mut self.decisions,
+        };
+
+        match &output.kind {
             Kind::Transcode { height, excerpt, video: settings, audio } => {
                 let video = track
-                    .map(|track| plan_mp4_video(track, *height, *excerpt, settings))
+                    .map(|track| fitter.plan_mp4_video(track, *height, *excerpt, settings))
                     .map(|rendition| intern(&mut self.videos, rendition));
-                let audios = self.add_audios(source, *audio);
+                let audios = add_audios(&mut self.audios, &mut fitter, *audio);
                 if video.is_none() && audios.is_empty() {
                     return None;
                 }
@@ -158,17 +133,18 @@ impl Renditions {
                     has_chapters: has_text,
                 })
             }
-            Kind::Hls { heights, videos, audio } => {
+            Kind::Hls { heights, is_fitted, videos, audio } => {
                 let track = track?;
                 let videos = videos
                     .iter()
-                    .flat_map(|settings| plan_ladder(track, heights, settings))
+                    .flat_map(|settings| fitter.plan_ladder(track, heights, settings, *is_fitted))
                     .map(|variant| intern(&mut self.videos, variant))
                     .collect();
-                Some(Package::Hls { videos, audios: self.add_audios(source, *audio) })
+                let audios = add_audios(&mut self.audios, &mut fitter, *audio);
+                Some(Package::Hls { videos, audios })
             }
             Kind::Audio { audio } => {
-                let audios = self.add_audios(source, Some(*audio));
+                let audios = add_audios(&mut self.audios, &mut fitter, Some(*audio));
                 if audios.is_empty() {
                     return None;
                 }
@@ -196,12 +172,14 @@ impl Renditions {
         )
     }
 
-    /// Adds a rendition of each audio track. A muted output has no `settings`, and gets none.
-    fn add_audios(&mut self, source: &Source, settings: Option<AudioSettings>) -> Vec<usize> {
-        let Some(settings) = settings else { return Vec::new() };
-        (0..source.audio_tracks.len())
-            .map(|track_index| intern(&mut self.audios, AudioRendition { track_index, settings }))
-            .collect()
+    fn may_drop_repeats(&self, source: &Source) -> bool {
+        let (Some(fitting), Some(track)) = (&source.fitting, &source.video_track) else {
+            return false;
+        };
+        !fitting.trial.has_closed_captions
+            && track.timing.duration_s >= MIN_THINNED_S
+            && !track.timing.has_pauses()
+            && !self.videos.iter().any(|video| video.settings.keeps_repeats)
     }
 
     fn add_stills(&mut self, stills: Stills) -> Package {
@@ -216,8 +194,8 @@ impl Renditions {
         }
         let existing = self.audios.iter().position(|audio| audio.track_index == 0);
         let audio = existing.unwrap_or_else(|| {
-            let settings = AudioSettings { bitrate_kbps: AudioSettings::DEFAULT_KBPS };
-            intern(&mut self.audios, AudioRendition { track_index: 0, settings })
+            let settings = AudioSettings::DEFAULT;
+            intern(&mut self.audios, AudioRendition { track_index: 0, settings, is_copy: false })
         });
         Some(Package::Captions { audio, language })
     }
@@ -242,6 +220,15 @@ impl Renditions {
         self.find_functions(EntryPoint::Transform).next()
     }
 
+    /// Returns whether a video rendition has the packets of the source.
+    pub fn copies_video(&self) -> bool {
+        self.videos.iter().any(|video| video.is_copy)
+    }
+
+    pub fn copies_audio(&self) -> bool {
+        self.audios.iter().any(|audio| audio.is_copy)
+    }
+
     /// Returns whether there are video renditions or stills.
     pub(crate) fn has_images(&self) -> bool {
         !self.videos.is_empty() || !self.stills.is_empty()
@@ -253,9 +240,9 @@ impl Renditions {
     }
 
     /// Returns whether a rendition keeps the CEA-608 captions inside the source's frames. Only x264
-    /// writes them, and a transform passes on nothing but pixels.
+    /// writes them, they need every frame, and a transform passes on nothing but pixels.
     pub(crate) fn keeps_closed_captions(&self, video: &VideoRendition) -> bool {
-        video.settings.codec == Codec::H264 && self.transform().is_none()
+        video.settings.codec == Codec::H264 && !video.is_rate_limited && self.transform().is_none()
     }
 
     /// Returns whether a video rendition or a still shows any of this interval of the timeline.
@@ -335,74 +322,17 @@ fn intern<T: PartialEq>(list: &mut Vec<T>, item: T) -> usize {
     })
 }
 
-fn plan_mp4_video(
-    track: &VideoTrack,
-    height: Option<u32>,
-    excerpt: Option<Excerpt>,
-    settings: &VideoSettings,
-) -> VideoRendition {
-    let size = choose_size(track, height, settings.codec);
-    VideoRendition {
-        size,
-        // A player that ignores the tags guesses the matrix from the size.
-        matrix: size.guess_matrix(),
-        settings: settings.clone(),
-        excerpt: excerpt.map(|excerpt| locate_excerpt(&track.timing, excerpt)),
-        repeats_frames: excerpt.is_some() && track.timing.has_long_frames(),
-        max_kbps: None,
-    }
-}
-
-/// Plans the HLS variants of one codec, largest first. All heights above that of the source
-/// collapse into one variant.
-fn plan_ladder(
-    track: &VideoTrack,
-    heights: &[u32],
-    settings: &VideoSettings,
-) -> Vec<VideoRendition> {
-    let mut sizes: Vec<Size> =
-        heights.iter().map(|&height| choose_size(track, Some(height), settings.codec)).collect();
-    sizes.sort_by_key(|size| Reverse(size.pixels()));
-    sizes.dedup_by_key(|size| size.lines());
-
-    sizes
-        .into_iter()
-        .map(|size| VideoRendition {
-            size,
-            // With one matrix for the ladder, colours do not change when a player switches.
-            matrix: track.size.guess_matrix(),
-            settings: settings.clone(),
-            excerpt: None,
-            repeats_frames: false,
-            max_kbps: Some(choose_max_kbps(track, size, settings.codec)),
+/// Adds a rendition of each audio track. A muted output has no `settings`, and gets none.
+fn add_audios(
+    audios: &mut Vec<AudioRendition>,
+    fitter: &mut Fitter<'_>,
+    settings: Option<AudioSettings>,
+) -> Vec<usize> {
+    let Some(settings) = settings else { return Vec::new() };
+    (0..fitter.source.audio_tracks.len())
+        .map(|track_index| {
+            let is_copy = fitter.decide_audio_copy(track_index, settings);
+            intern(audios, AudioRendition { track_index, settings, is_copy })
         })
         .collect()
-}
-
-/// Fits the video to `height`, but upscales it if it would be too small for the encoder.
-fn choose_size(track: &VideoTrack, height: Option<u32>, codec: Codec) -> Size {
-    let size = track.fit(height);
-    match codec {
-        Codec::H264 => size,
-        Codec::Av1 => size.scale((AV1_MIN_SIDE / f64::from(size.lines())).max(1.0)),
-    }
-}
-
-/// Places an excerpt on the timeline. It starts earlier than requested if it would not fit.
-fn locate_excerpt(timing: &Timing, excerpt: Excerpt) -> Range<f64> {
-    let excerpt_s = f64::from(excerpt.seconds);
-    let requested_start_s = timing.duration_s * f64::from(excerpt.start_percent) / 100.0;
-    let start_s = requested_start_s.min(timing.duration_s - excerpt_s).max(0.0);
-    let end_s = timing.duration_s.min(start_s + excerpt_s);
-    timing.start_s + start_s..timing.start_s + end_s
-}
-
-fn choose_max_kbps(track: &VideoTrack, size: Size, codec: Codec) -> u32 {
-    let size_factor = (size.pixels() as f64 / (1920.0 * 1080.0)).powf(PIXEL_EXPONENT);
-    let rate_factor = if to_f64(track.timing.rate) > 31.0 { HIGH_FRAME_RATE_FACTOR } else { 1.0 };
-    let codec_factor = if codec == Codec::Av1 { AV1_BITRATE_FACTOR } else { 1.0 };
-
-    let kbps = MAX_KBPS_AT_1080P * size_factor * (rate_factor * codec_factor);
-    let steps = (kbps / f64::from(CAP_STEP_KBPS)).round() as u32;
-    (steps * CAP_STEP_KBPS).max(MIN_CAP_KBPS)
 }

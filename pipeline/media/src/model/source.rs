@@ -7,6 +7,7 @@ use num_rational::Rational64;
 use serde::{Deserialize, Serialize};
 
 use crate::model::colours::{Colours, Matrix, RefusedMatrix};
+use crate::model::fitting::Fitting;
 use crate::model::language::find_language;
 use crate::model::time::{ROUNDING_S, TimeBase, to_f64};
 use crate::model::tracks::{SourceTrack, TrackUse};
@@ -21,6 +22,13 @@ const LONG_FRAME_S: f64 = 1.0;
 /// Nor does video with up to this many frames. Their delay makes hls.js seek to the first frame,
 /// and with so few frames that seek can hang.
 const FEW_FRAMES: u64 = 15;
+/// With x264's B-frames, presentation lags behind decoding by at most this many frames.
+pub(crate) const REORDER_DEPTH: usize = 2;
+/// A frame is encoded again after this time, even if it has not changed. Players need some frames a
+/// second to seek and to start.
+const HOLD_S: f64 = 1.0 / MIN_RATE_FOR_B_FRAMES;
+/// Video with a longer frame has pauses, as that of a screen recorder that writes only changes.
+const PAUSE_S: f64 = 0.25;
 /// The encoder never receives a higher frame rate, because that would raise the H.264 level.
 const MAX_ENCODER_RATE: i64 = 240;
 /// In ordinary files, the audio outlasts the video by less than this.
@@ -51,6 +59,10 @@ pub struct Source {
     pub warnings: Vec<Warning>,
     /// If this is set, the other times describe only the part that is kept.
     pub trim: Option<Trim>,
+    /// Without this, all frames of all renditions are encoded. That holds for broadcasts, and for
+    /// jobs that were planned in format version 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fitting: Option<Fitting>,
 }
 
 impl Source {
@@ -193,6 +205,13 @@ pub struct VideoTrack {
     pub pixel_aspect: Rational64,
     /// The container asks players to rotate or mirror the video.
     pub has_display_matrix: bool,
+    /// The matrix is a plain rotation that can wait until frames are selected. ffmpeg would apply
+    /// it to every frame, once for each filter graph.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub turn: Option<Turn>,
+    /// ffmpeg's name for it, such as `yuv420p`.
+    #[serde(default)]
+    pub pixel_format: String,
     pub colours: Colours,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused_matrix: Option<RefusedMatrix>,
@@ -231,6 +250,13 @@ impl VideoTrack {
         let factor = (box_height / short_side).min(box_width / long_side);
         self.size.scale(factor.min(1.0))
     }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Turn {
+    Clockwise,
+    Half,
+    Anticlockwise,
 }
 
 /// Where a video keeps its transparency.
@@ -291,6 +317,17 @@ impl Timing {
         // A broadcast has 0 frames until it ends.
         let has_few_frames = (1..=FEW_FRAMES).contains(&self.frames);
         to_f64(self.rate) >= MIN_RATE_FOR_B_FRAMES && !self.has_long_frames() && !has_few_frames
+    }
+
+    /// Returns how many repeats in a row may be dropped from every `step`th frame. Where frames are
+    /// slower than on average, the one before must still not become a long frame.
+    pub fn max_dropped_repeats(&self, step: u32) -> u32 {
+        let frames = (HOLD_S * to_f64(self.rate)).min(LONG_FRAME_S / self.longest_frame_s);
+        (frames as u32 / step).saturating_sub(1)
+    }
+
+    pub fn has_pauses(&self) -> bool {
+        self.longest_frame_s > PAUSE_S
     }
 
     /// Returns whether a frame stays on screen for more than a second, as in a slide show.

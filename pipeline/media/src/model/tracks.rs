@@ -24,11 +24,14 @@ pub struct SourceTrack {
     pub usage: TrackUse,
     /// Where the track is in the outputs, or why it is not.
     pub explanation: String,
+    /// Sentences that say why it is copied or encoded, and which renditions or frames are left out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub decisions: Vec<String>,
 }
 
 impl fmt::Display for SourceTrack {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { index, description, usage, explanation } = self;
+        let Self { index, description, usage, explanation, .. } = self;
         let usage = match usage {
             TrackUse::Kept => "kept as",
             TrackUse::Joined => "joined into",

@@ -66,7 +66,7 @@ pub fn fills_chunk(report: &Report, renditions: &Renditions, chunk: &LiveChunk) 
     };
 
     // Copied video has no segment where it has no frames.
-    let needs_video = !chunk.is_end_marker() && !renditions.copies_video;
+    let needs_video = !chunk.is_end_marker() && !renditions.copies_video();
     has_audio && (!needs_video || (0..renditions.videos.len()).all(has_video))
 }
 

@@ -9,11 +9,12 @@ use crate::container::mp4::codec_name;
 use crate::error::{BadVideo, bad};
 use crate::model::cue::Cue;
 use crate::model::recipe::Codec;
-use crate::model::renditions::{Package, Renditions, VideoRendition};
+use crate::model::renditions::{Package, Renditions};
 use crate::model::source::Source;
 use crate::model::stills::{Purpose, Stills};
 use crate::model::task::{Extent, RenditionId};
 use crate::model::tracks::SourceTrack;
+use crate::model::video_rendition::VideoRendition;
 use crate::model::warning::{Warning, WarningCode};
 use crate::package::dash;
 use crate::package::file::File;
@@ -43,6 +44,25 @@ pub struct Assembly {
 }
 
 impl Assembly {
+    fn note_repeats(&mut self, source: &Source, renditions: &Renditions) {
+        let Some(video_track) = &source.video_track else { return };
+        let total = video_track.timing.frames;
+        let has_full_rate =
+            |video: &VideoRendition| video.frame_step == 1 && video.excerpt.is_none();
+        // A few frames can also be missing because the count of a large Matroska file is estimated.
+        let percent = 100 * total.saturating_sub(self.frames) / total.max(1);
+
+        let index = video_track.stream.index;
+        if renditions.drops_repeats
+            && percent > 0
+            && renditions.videos.iter().any(has_full_rate)
+            && let Some(track) = self.tracks.iter_mut().find(|track| track.index == index)
+        {
+            let sentence = format!("{percent} % of the frames are left out, because they repeat.");
+            track.decisions.push(sentence);
+        }
+    }
+
     fn note_position_log(&mut self, stream_index: usize) {
         if let Some(track) = self.tracks.iter_mut().find(|track| track.index == stream_index) {
             track.leave_out("it tells where the video was recorded");
@@ -102,7 +122,8 @@ pub fn assemble(
         assembler.add_output(name, package)?;
     }
 
-    let assembly = assembler.assembly;
+    let mut assembly = assembler.assembly;
+    assembly.note_repeats(source, renditions);
     if assembly.files.is_empty() && assembly.sheets.is_empty() && assembly.speech.is_none() {
         return bad("Nothing of the file can be decoded.");
     }
@@ -197,8 +218,7 @@ impl<'a> Assembler<'a> {
         let mut presentation = Presentation {
             stem: stem.to_owned(),
             frame_rate: self.source.video_track.as_ref().map(|track| track.timing.rate),
-            has_closed_captions: keeps_closed_captions
-                && self.reports.iter().any(|report| report.has_closed_captions),
+            has_closed_captions: keeps_closed_captions && self.has_closed_captions(),
             variants: Vec::new(),
             audios: Vec::new(),
             subtitles: Vec::new(),
@@ -242,10 +262,16 @@ impl<'a> Assembler<'a> {
         };
         self.pad(&mut video, output_name, RenditionId::Video(index));
 
-        let VideoRendition { size, settings, .. } = &self.renditions.videos[index];
+        let rendition = &self.renditions.videos[index];
+        let has_every_frame = rendition.frame_step == 1
+            || (self.has_closed_captions() && self.renditions.keeps_closed_captions(rendition));
+        let track = self.source.video_track.as_ref().filter(|_| !has_every_frame);
+        let frame_rate = track.map(|track| rendition.rate(&track.timing));
+
+        let VideoRendition { size, settings, .. } = rendition;
         let infix = if settings.codec == Codec::Av1 { "-av1" } else { "" };
         let media = self.add_hls_media(format!("{stem}{infix}-{}p", size.lines()), &video);
-        Ok(Some(Variant { media, size: *size, codec: settings.codec, codec_name }))
+        Ok(Some(Variant { media, size: *size, codec: settings.codec, codec_name, frame_rate }))
     }
 
     fn add_hls_audio(
@@ -349,6 +375,10 @@ impl<'a> Assembler<'a> {
             self.assembly.frames = self.assembly.frames.max(video.count_samples());
         }
         Ok(video)
+    }
+
+    fn has_closed_captions(&self) -> bool {
+        self.reports.iter().any(|report| report.has_closed_captions)
     }
 
     fn list_chapters(&self) -> Vec<Cue> {

@@ -15,16 +15,18 @@ use crate::model::function::EntryPoint;
 use crate::model::live_chunk::LiveChunk;
 use crate::model::losses::Loss;
 use crate::model::renditions::Renditions;
-use crate::model::source::{Source, Timing, VideoTrack};
+use crate::model::source::{Source, VideoTrack};
 use crate::model::task::{AudioChunk, Extent, RenditionId, UNCHUNKED_TASK, VideoChunk};
 use crate::model::time::{SEGMENT_OFFSET_S, TimeBase, parse_ratio};
 use crate::package::ass::parse_ass;
+use crate::package::copies::{self, Copied};
 use crate::package::report::{
     BoundaryFrames, EncodedRendition, FrameChecksum, Report, Segment, Still,
 };
 use crate::package::segments::{self, VideoBounds};
 use crate::package::text;
 use crate::package::tracks::create_track;
+use crate::plan::trial::Observation;
 
 /// This is far more than any subtitles need, and enough for the loudness values of two days.
 const MAX_TEXT_BYTES: u64 = 128 << 20;
@@ -98,7 +100,7 @@ impl<'a> Collector<'a> {
 
     pub fn collect_unchunked(mut self) -> Collected {
         if let Some(track) = &self.source.video_track {
-            self.add_videos(&track.timing, None, None)?;
+            self.add_videos(track, None)?;
             self.add_stills(&(f64::MIN..f64::MAX))?;
             self.add_rows()?;
         }
@@ -118,8 +120,7 @@ impl<'a> Collector<'a> {
 
     pub fn collect_video_chunk(mut self, track: &VideoTrack, chunk: &VideoChunk) -> Collected {
         let boundaries = self.read_boundary_frames(chunk)?;
-        let next_pts = boundaries.next.as_ref().map(|frame| frame.pts);
-        self.add_videos(&track.timing, Some(chunk), next_pts)?;
+        self.add_videos(track, Some((chunk, &boundaries)))?;
         self.add_stills(&chunk.span())?;
         self.add_rows()?;
 
@@ -135,8 +136,17 @@ impl<'a> Collector<'a> {
                 self.check_audio_coverage(chunk, audio.track_index, stream.shift.seconds())?;
             }
 
-            let output = self.read_output(RenditionId::Audio(index))?;
-            let segments = segments::cut_audio_chunk(track, &output.samples, &chunk.segments)?;
+            let rendition = RenditionId::Audio(index);
+            let output;
+            let segments;
+            if audio.is_copy {
+                let read = |slice: &mut dyn ReadAt| copies::read_audio(slice, track, &chunk.input);
+                output = self.read_copy(rendition, read)?;
+                segments = copies::cut_audio(track, &output.samples, &chunk.segments);
+            } else {
+                output = self.read_output(rendition)?;
+                segments = segments::cut_audio_chunk(track, &output.samples, &chunk.segments)?;
+            }
             self.add_segments(output, &segments, chunk.segments.start);
         }
 
@@ -148,6 +158,29 @@ impl<'a> Collector<'a> {
         Ok((self.report, self.artifacts))
     }
 
+    /// Reads what a trial has encoded, and tries to copy the same frames.
+    pub fn observe_excerpt(
+        &self,
+        track: &VideoTrack,
+        chunk: &VideoChunk,
+    ) -> Result<Observation, MediaError> {
+        let mut observation = Observation::default();
+        for index in 0..self.renditions.videos.len() {
+            observation.frames.push(self.read_output(RenditionId::Video(index))?.samples);
+        }
+
+        if self.source.fitting.as_ref().is_none_or(|fitting| fitting.video.is_err()) {
+            return Ok(observation);
+        }
+        let read = |slice: &mut dyn ReadAt| copies::read_video(slice, track, chunk);
+        match self.read_copy(RenditionId::Video(0), read) {
+            Ok(_) => {}
+            Err(MediaError::Bad(obstacle)) => observation.obstacle = Some(obstacle.0),
+            Err(error) => return Err(error),
+        }
+        Ok(observation)
+    }
+
     pub fn collect_live_chunk(
         mut self,
         track: &VideoTrack,
@@ -155,7 +188,7 @@ impl<'a> Collector<'a> {
         dropped_renditions: usize,
     ) -> Collected {
         self.live_format = Some(chunk.format);
-        if self.renditions.copies_video {
+        if self.renditions.copies_video() {
             let mut input = self.read_mp4(RenditionId::Video(0), files::INPUT.to_owned(), 0)?;
             let segments = segments::cut_copied_video(&mem::take(&mut input.samples), chunk);
             self.add_segments(input, &segments, chunk.number);
@@ -260,32 +293,46 @@ impl<'a> Collector<'a> {
         Err(BadVideo("The audio and the video of the file are badly interleaved.".into()).into())
     }
 
-    /// Adds the segments of all video renditions. `next_pts` is that of the frame after the chunk.
+    /// Adds the segments of all video renditions.
     fn add_videos(
         &mut self,
-        timing: &Timing,
-        chunk: Option<&VideoChunk>,
-        next_pts: Option<i64>,
+        track: &VideoTrack,
+        chunk: Option<(&VideoChunk, &BoundaryFrames)>,
     ) -> Result<(), MediaError> {
+        let timing = &track.timing;
         let clock = timing.clock();
-        let chunk_number = chunk.map_or(0, |chunk| chunk.number);
+        let chunk_number = chunk.map_or(0, |(chunk, _)| chunk.number);
+        let next_pts = chunk.and_then(|(_, frames)| frames.next.as_ref()).map(|frame| frame.pts);
         let trim_end = self.source.trim.map(|_| clock.ticks(timing.end_s()));
 
         for (index, video) in self.renditions.videos.iter().enumerate() {
-            let output = self.read_output(RenditionId::Video(index))?;
+            let rendition = RenditionId::Video(index);
+            let output = match chunk {
+                Some((chunk, frames)) if video.is_copy => self.read_copy(rendition, |slice| {
+                    let mut copied = copies::read_video(slice, track, chunk)?;
+                    // The previous chunk ends where ffmpeg has put this frame, after rounding.
+                    if let Some(keyframe) = copied.samples.first_mut() {
+                        keyframe.dts = frames.first.pts;
+                    }
+                    Ok(copied)
+                })?,
+                _ => self.read_output(rendition)?,
+            };
             // Only an excerpt may have no frame in a chunk.
             if output.samples.is_empty() && video.excerpt.is_none() {
                 return Err(BadVideo("No picture of the video can be decoded.".into()).into());
             }
 
             let excerpt_end = video.excerpt.as_ref().map(|excerpt| clock.ticks(excerpt.end));
+            let may_drop = self.renditions.drops_repeats || video.frame_step > 1;
+            let held_end = segments::find_held_end(video, timing, &output.samples);
             let is_at_start = chunk_number == 0 && video.excerpt.is_none();
             let bounds = VideoBounds {
                 start: is_at_start.then(|| clock.ticks(timing.start_s)),
                 end: match excerpt_end {
                     Some(end) if video.repeats_frames => Some(end),
                     Some(end) => next_pts.filter(|pts| *pts < end),
-                    None => next_pts.or(trim_end),
+                    None => next_pts.or(trim_end).or(held_end.filter(|_| may_drop)),
                 },
                 is_chunk: chunk.is_some(),
             };
@@ -347,6 +394,18 @@ impl<'a> Collector<'a> {
             RenditionId::Audio(index) => files::audio_file(index),
         };
         self.read_mp4(rendition, file, SEGMENT_OFFSET_S)
+    }
+
+    /// Reads the samples of a copied rendition from the task's slice.
+    fn read_copy(
+        &self,
+        rendition: RenditionId,
+        read: impl FnOnce(&mut dyn ReadAt) -> Result<Copied, MediaError>,
+    ) -> Result<EncoderOutput, MediaError> {
+        let slice = self.directory.open(files::INPUT)?;
+        let mut slice = slice.ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))?;
+        let Copied { description, samples } = read(&mut *slice)?;
+        Ok(EncoderOutput { rendition, file: files::INPUT.to_owned(), description, samples })
     }
 
     /// The times in the file are `offset_s` too late.
@@ -423,53 +482,6 @@ impl<'a> Collector<'a> {
         let bytes = file.read(0..file.size().min(MAX_TEXT_BYTES))?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
-}
-
-/// Puts `attempt_id` into the names of the artifacts that a report lists, so that no other attempt
-/// can replace them. The playlists of a preview or a broadcast cannot know these names, so their
-/// segments are also stored under the old ones.
-pub fn rename_for_attempt(
-    renditions: &Renditions,
-    report: &mut Report,
-    artifacts: &mut Vec<Artifact>,
-    attempt_id: &str,
-) {
-    let is_live = report.source.is_none() && report.boundaries.is_none();
-    let listed_in_playlists = if is_live {
-        artifacts.clone()
-    } else {
-        Vec::from_iter(find_preview_segment(renditions, report, artifacts).cloned())
-    };
-    let rename = |name: &mut String| *name = format!("{attempt_id}-{name}");
-
-    let segments = report.encoded.iter_mut().flat_map(|encoded| &mut encoded.segments);
-    let references = segments
-        .map(|segment| &mut segment.artifact)
-        .chain(report.stills.iter_mut().map(|still| &mut still.artifact))
-        .chain(report.rows.values_mut().map(|extent| &mut extent.artifact));
-    let mut old_names = BTreeSet::new();
-    for name in references {
-        old_names.insert(name.clone());
-        rename(name);
-    }
-
-    for artifact in artifacts.iter_mut().filter(|artifact| old_names.contains(&artifact.name)) {
-        rename(&mut artifact.name);
-    }
-    artifacts.extend(listed_in_playlists.into_iter().filter(|copy| old_names.contains(&copy.name)));
-}
-
-fn find_preview_segment<'a>(
-    renditions: &Renditions,
-    report: &Report,
-    artifacts: &'a [Artifact],
-) -> Option<&'a Artifact> {
-    let is_chunk = report.boundaries.is_some();
-    let (video, _) = renditions.preview().filter(|_| is_chunk)?;
-    let encoded =
-        report.encoded.iter().find(|encoded| encoded.rendition == RenditionId::Video(video))?;
-    let segment = encoded.segments.first()?;
-    artifacts.iter().find(|artifact| artifact.name == segment.artifact)
 }
 
 /// Returns one byte range for each run of samples that are adjacent in their file.

@@ -54,18 +54,19 @@ fn describe_video(
     let mut set = create_set("video", "video/mp4", &Label::default())
         .attribute("segmentAlignment", true)
         .attribute("startWithSAP", 1);
-    if let Some(rate) = presentation.frame_rate {
-        set = set.attribute("frameRate", rate);
-    }
     if presentation.has_closed_captions && variants[0].codec == Codec::H264 {
         set = set.child(create_descriptor("Accessibility", CEA_608_SCHEME, "CC1=und"));
     }
 
-    set.children(variants.iter().map(|Variant { media, size, codec_name, .. }| {
+    set.children(variants.iter().map(|Variant { media, size, codec_name, frame_rate, .. }| {
         let Size { width, height } = size;
-        describe_media(media, codec_name, target_duration)
+        let representation = describe_media(media, codec_name, target_duration)
             .attribute("width", width)
-            .attribute("height", height)
+            .attribute("height", height);
+        match frame_rate.or(presentation.frame_rate) {
+            Some(rate) => representation.attribute("frameRate", rate),
+            None => representation,
+        }
     }))
 }
 

@@ -1,8 +1,8 @@
 //! Turns what ffmpeg has written into the output files of a job.
 //!
 //! After each encode, [`collect`] checks ffmpeg's files and cuts them into CMAF `segments`. The
-//! task stores these as *artifacts*, with a [`report`] that describes them, unless [`bitrate`] asks
-//! for another encode.
+//! task stores these as *artifacts*, with a [`report`] that describes them, unless [`corrections`]
+//! asks for another encode. `copies` takes the samples of a copied track from the input instead.
 //!
 //! When all tasks are done, [`assemble`] joins their reports into `tracks`, and lays out each
 //! output [`mod@file`] with the help of `progressive`, [`hls`], `dash` and `text`. Before that,
@@ -12,9 +12,11 @@
 pub mod archive;
 mod ass;
 pub mod assemble;
-pub mod bitrate;
+pub mod attempts;
 pub mod captions;
 pub mod collect;
+mod copies;
+pub mod corrections;
 mod dash;
 pub mod file;
 pub mod hls;

@@ -33,6 +33,9 @@ pub(super) struct Variant {
     pub codec: Codec,
     /// The codec with its profile and level, as RFC 6381 names it.
     pub codec_name: String,
+    /// This is set if it differs from that of the presentation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub frame_rate: Option<Rational64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,14 +9,12 @@ use crate::container::mp4::Sample;
 use crate::error::{BadVideo, bad};
 use crate::model::aac::{self, AAC_FRAME};
 use crate::model::live_chunk::LiveChunk;
-use crate::model::renditions::VideoRendition;
-use crate::model::source::{AudioTrack, Timing};
+use crate::model::source::{AudioTrack, REORDER_DEPTH, Timing};
 use crate::model::time::{TimeBase, to_f64};
+use crate::model::video_rendition::VideoRendition;
 
 /// In an unchunked transcode, a video segment ends at the first keyframe after this duration.
 const MIN_SEGMENT_S: f64 = 4.0;
-/// With x264's B-frames, presentation lags behind decoding by at most this many frames.
-const REORDER_DEPTH: usize = 2;
 
 /// Cuts an entire audio track into segments of equal duration.
 pub fn cut_unchunked_audio(track: &AudioTrack, samples: &[Sample]) -> Vec<Vec<Sample>> {
@@ -142,6 +140,18 @@ pub struct VideoBounds {
     pub is_chunk: bool,
 }
 
+/// Returns the end of the video if the frames before it were dropped, as repeats or for a lower
+/// rate. A last frame that is missing for longer has another cause, and is not replaced.
+pub fn find_held_end(video: &VideoRendition, timing: &Timing, samples: &[Sample]) -> Option<i64> {
+    let clock = timing.clock();
+    let last_s = clock.seconds(samples.iter().map(Sample::pts).max()?);
+    let missing_s = timing.end_s() - last_s - timing.last_frame_s;
+
+    let dropped_frames = timing.max_dropped_repeats(1) + video.frame_step;
+    let dropped_s = 0.5 / to_f64(timing.rate)..f64::from(dropped_frames) * timing.longest_frame_s;
+    (video.repeats_frames || dropped_s.contains(&missing_s)).then(|| clock.ticks(timing.end_s()))
+}
+
 /// An encoded frame with its final presentation time.
 struct Frame {
     pts: i64,
@@ -163,7 +173,7 @@ pub fn cut_video(
     let video_end = bounds.end.unwrap_or(natural_end).max(last_pts + 1);
     let segment_ends = segments.iter().skip(1).map(|next| next[0].pts).chain([video_end]);
 
-    let frame_s = 1.0 / to_f64(timing.encoder_rate());
+    let frame_s = 1.0 / to_f64(video.encoder_rate(timing));
     let frame_ticks = if video.has_b_frames(timing) { clock.ticks(frame_s) } else { 0 };
     segments
         .iter()

@@ -23,7 +23,7 @@ pub(super) fn create_track<'a>(
     match rendition {
         RenditionId::Video(index) => {
             let video_track = source.video_track.as_ref()?;
-            let copied_size = coded_size(description).filter(|_| renditions.copies_video);
+            let copied_size = coded_size(description).filter(|_| renditions.copies_video());
             Some(Track {
                 content: Content::Video(
                     video_track,

@@ -77,7 +77,8 @@ fn check_closed_captions(source: &Source, renditions: &Renditions) -> Option<War
     let starts_late = source.trim.is_some_and(|trim| trim.start_s > 0.0);
 
     let message = if !are_kept {
-        "The closed captions (CEA-608) are left out. Only H.264 without a transform keeps them."
+        "The closed captions (CEA-608) are left out. Only H.264 without a transform keeps them, \
+         and only at its full frame rate."
     } else if starts_late && !renditions.videos.is_empty() {
         // A caption travels in the frames before it appears.
         "The closed caption (CEA-608) that is on screen at the start of the trim may be missing."
@@ -108,6 +109,8 @@ pub fn list_tracks(source: &Source, renditions: &Renditions) -> Vec<SourceTrack>
 
     let mut tracks = source.tracks.clone();
     for track in &mut tracks {
+        let notes = renditions.decisions.notes.iter().filter(|(index, _)| *index == track.index);
+        track.decisions = notes.map(|(_, sentence)| sentence.clone()).collect();
         if track.usage == TrackUse::LeftOut || used_indexes.contains(&track.index) {
             continue;
         }

@@ -6,38 +6,53 @@ use crate::model::source::{Trim, VideoTrack};
 use crate::model::time::TimeBase;
 use crate::probe::index::{END, PacketTable};
 
-/// The target durations of video chunks, of which the last repeats. The first ones are short, so
-/// that playback begins soon. Later ones are longer, because each costs a process and a keyframe.
-const VIDEO_CHUNKS_S: [f64; 5] = [1.0, 1.0, 2.0, 4.0, 8.0];
+/// Chunks are this long, because each costs a process and a keyframe.
+pub(super) const FULL_CHUNK_S: f64 = 8.0;
 /// This allows for ffmpeg's default of 250 frames between keyframes, at 24 frames per second.
-const MAX_CHUNK_S: f64 = 10.45;
+pub(super) const MAX_CHUNK_S: f64 = 10.45;
 /// A chunk that starts longer than this after its keyframe would decode far more than it encodes.
 const MAX_PREROLL_S: f64 = 60.0;
 /// A chunk may miss its target duration by this much, because containers round timestamps down.
 const TARGET_TOLERANCE_S: f64 = 0.01;
 /// No chunk starts closer than this to the end of the video.
 const MIN_LAST_CHUNK_S: f64 = 1.0;
-/// The numbers of segments in audio chunks, of which the last repeats. Audio chunks are long,
-/// because each boundary adds a little noise.
-const AUDIO_CHUNK_SEGMENTS: [u64; 4] = [1, 2, 5, 8];
+/// The number of segments in an audio chunk. It is long, because each boundary adds a little noise.
+const FULL_CHUNK_SEGMENTS: u64 = 8;
+/// In a shorter video, a gradual opening would add more than a twentieth to the cost.
+const MIN_GRADUAL_S: f64 = 60.0;
 
 /// How long the first chunks are.
 #[derive(Clone, Copy)]
 pub(super) enum Opening {
-    /// They are short, so that playback begins soon.
-    ShortChunks,
+    /// They are short, so that playback begins soon, and grow no faster than it can follow.
+    Gradual,
+    /// Only the first chunks of video and audio are short.
+    Brief,
     /// They are like all later ones, so that they cost as much as the middle of a long video.
-    FullChunks,
+    Full,
 }
 
 impl Opening {
-    /// Selects the target of the chunk `number` from growing `targets`, of which the last repeats.
-    fn select_target<T: Copy>(self, targets: &[T], number: usize) -> T {
-        let last = targets.len() - 1;
-        match self {
-            Self::ShortChunks => targets[number.min(last)],
-            Self::FullChunks => targets[last],
-        }
+    pub fn for_playback(duration_s: f64) -> Self {
+        if duration_s < MIN_GRADUAL_S { Self::Brief } else { Self::Gradual }
+    }
+
+    fn select_video_s(self, number: usize) -> f64 {
+        let targets_s: &[f64] = match self {
+            Self::Gradual => &[1.0, 1.0, 2.0, 4.0],
+            Self::Brief => &[2.0, 6.0],
+            Self::Full => &[],
+        };
+        targets_s.get(number).copied().unwrap_or(FULL_CHUNK_S)
+    }
+
+    fn select_audio_segments(self, number: usize) -> u64 {
+        let targets: &[u64] = match self {
+            Self::Gradual => &[1, 2, 5],
+            Self::Brief => &[1],
+            Self::Full => &[],
+        };
+        targets.get(number).copied().unwrap_or(FULL_CHUNK_SEGMENTS)
     }
 }
 
@@ -46,7 +61,7 @@ pub(super) fn group_audio_segments(segment_count: u64, opening: Opening) -> Vec<
     let mut chunks = Vec::new();
     let mut start = 0;
     while start < segment_count {
-        let target = opening.select_target(&AUDIO_CHUNK_SEGMENTS, chunks.len());
+        let target = opening.select_audio_segments(chunks.len());
         let end = segment_count.min(start + target);
         chunks.push(start..end);
         start = end;
@@ -55,7 +70,7 @@ pub(super) fn group_audio_segments(segment_count: u64, opening: Opening) -> Vec<
 }
 
 /// Returns the start of each video chunk, in ticks of the source stream. `is_estimated` means that
-/// `packets` lists only Matroska cues.
+/// `packets` lists only Matroska cues, and `is_copied` that chunks must start at keyframes.
 ///
 /// # Errors
 /// Returns the reason why the video cannot be chunked.
@@ -64,6 +79,7 @@ pub(super) fn choose_video_starts(
     trim: Option<Trim>,
     packets: &PacketTable,
     is_estimated: bool,
+    is_copied: bool,
     opening: Opening,
 ) -> Result<Vec<i64>, &'static str> {
     let time_base = track.stream.time_base;
@@ -72,6 +88,7 @@ pub(super) fn choose_video_starts(
         keyframes: packets.keyframes.iter().map(|keyframe| keyframe.time).collect(),
         frames: (!is_estimated).then_some(&packets.presentation_times),
         end: time_base.ticks(track.timing.end_s()).min(END),
+        needs_keyframes: is_copied,
     };
 
     let start_s = trim.map_or(track.timing.start_s, |trim| trim.frames_s().start);
@@ -90,6 +107,7 @@ struct CutPoints<'a> {
     /// If the times of the frames are unknown, a chunk may start between two frames.
     frames: Option<&'a [i64]>,
     end: i64,
+    needs_keyframes: bool,
 }
 
 impl CutPoints<'_> {
@@ -104,7 +122,7 @@ impl CutPoints<'_> {
                 return Err("its keyframes are too far apart");
             }
 
-            let target_s = opening.select_target(&VIDEO_CHUNKS_S, starts.len());
+            let target_s = opening.select_video_s(starts.len());
             starts.push(start);
             // The duration counts from the first keyframe, because nothing before it is decodable.
             next_start = self.choose_end(start.max(first_keyframe), target_s);
@@ -123,11 +141,22 @@ impl CutPoints<'_> {
             return None;
         }
 
-        [find_first_from(&self.keyframes, target), find_last_before(&self.keyframes, target)]
+        let later_keyframe = find_first_from(&self.keyframes, target);
+        let earlier_keyframe = find_last_before(&self.keyframes, target);
+        let last_resort = if self.needs_keyframes {
+            // An early end is better than a segment that is too long.
+            let longest = time_after(MAX_CHUNK_S);
+            let is_far = later_keyframe.unwrap_or(self.end) > longest;
+            earlier_keyframe.filter(|time| is_far && *time > start).or(later_keyframe)
+        } else {
+            self.snap_to_frame(target)
+        };
+
+        [later_keyframe, earlier_keyframe]
             .into_iter()
             .flatten()
             .filter(|keyframe| (earliest..=latest).contains(keyframe))
-            .chain(self.snap_to_frame(target))
+            .chain(last_resort)
             .find(|time| *time <= self.last_possible_start())
     }
 
@@ -164,8 +193,9 @@ mod tests {
             keyframes: (0..frame_count).step_by(gop).collect(),
             frames: Some(&frames),
             end: frame_count,
+            needs_keyframes: false,
         };
-        cut_points.choose_starts(0, Opening::ShortChunks)
+        cut_points.choose_starts(0, Opening::Gradual)
     }
 
     #[test]
@@ -182,6 +212,25 @@ mod tests {
     }
 
     #[test]
+    fn the_chunks_of_a_copy_start_only_at_keyframes() {
+        for (keyframes, expected) in [
+            (vec![0, 100, 200], vec![0, 100, 200]),
+            (vec![0, 3, 106, 200, 295], vec![0, 3, 106, 200]),
+            (Vec::from_iter((0..300).step_by(30)), vec![0, 30, 60, 90, 150, 240]),
+        ] {
+            let frames: Vec<i64> = (0..300).collect();
+            let cut_points = CutPoints {
+                time_base: TimeBase::per_second(10),
+                keyframes,
+                frames: Some(&frames),
+                end: 300,
+                needs_keyframes: true,
+            };
+            assert_eq!(cut_points.choose_starts(0, Opening::Gradual), Ok(expected));
+        }
+    }
+
+    #[test]
     fn a_video_without_enough_keyframes_is_not_chunked() {
         assert_eq!(choose_starts(900, 900), Err("its keyframes are too far apart"));
         assert_eq!(choose_starts(0, 1), Err("it has no keyframe"));
@@ -189,7 +238,7 @@ mod tests {
 
     #[test]
     fn audio_chunks_grow_and_cover_all_segments() {
-        let group = |count| group_audio_segments(count, Opening::ShortChunks);
+        let group = |count| group_audio_segments(count, Opening::Gradual);
         assert_eq!(group(2), [0..1, 1..2]);
         assert_eq!(group(25), [0..1, 1..3, 3..8, 8..16, 16..24, 24..25]);
     }

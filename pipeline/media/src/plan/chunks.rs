@@ -2,6 +2,7 @@
 
 use std::ops::Range;
 
+use crate::container::Slice;
 use crate::model::aac::{self, PREROLL_S};
 use crate::model::function::{EntryPoint, Window};
 use crate::model::renditions::Renditions;
@@ -14,7 +15,7 @@ use crate::plan::neighbours::Sampling;
 use crate::probe::index::{END, Index};
 
 /// Up to this duration, one task is faster than several.
-const SHORT_SOURCE_S: f64 = 15.0;
+pub const SHORT_SOURCE_S: f64 = 15.0;
 /// An audio chunk reads this much extra at both ends, for the delays of decoder and encoder.
 const AUDIO_MARGIN_S: f64 = 3.0;
 /// Audio that ends more than this after the duration of the source is not chunked, because the
@@ -76,8 +77,8 @@ impl ChunkPlan {
 }
 
 fn check_chunkable(source: &Source, renditions: &Renditions) -> Result<(), &'static str> {
-    // A short trim is still chunked, because only a chunk can leave the rest of the file unread.
-    if source.duration_s <= SHORT_SOURCE_S && source.trim.is_none() {
+    // Only a chunk can be copied, or can leave the rest of a trimmed file unread.
+    if source.duration_s <= SHORT_SOURCE_S && source.trim.is_none() && !renditions.copies_video() {
         return Err("it is short");
     }
     let is_truncated = source.warnings.iter().any(|warning| warning.code == WarningCode::Truncated);
@@ -92,7 +93,7 @@ fn check_chunkable(source: &Source, renditions: &Renditions) -> Result<(), &'sta
         return Err("an audio track begins very late");
     }
     if renditions.videos.iter().any(|video| video.repeats_frames) {
-        return Err("an excerpt of it needs repeated frames");
+        return Err("it has pauses, for which an output needs repeated frames");
     }
     Ok(())
 }
@@ -110,7 +111,9 @@ impl Planner<'_> {
     fn add_video_tasks(&mut self, track: &VideoTrack) -> Result<(), &'static str> {
         let table = self.index.packet_table(&track.stream);
         let Self { source, index, opening, .. } = *self;
-        let starts = choose_video_starts(track, source.trim, table, index.is_estimated, opening)?;
+        let is_copied = self.renditions.copies_video();
+        let starts =
+            choose_video_starts(track, source.trim, table, index.is_estimated, is_copied, opening)?;
         let cost_per_s = self.cost.video_s / track.timing.duration_s;
 
         for (number, &start) in starts.iter().enumerate() {
@@ -120,7 +123,7 @@ impl Planner<'_> {
             let decoded = windows.iter().fold(start..end, |ticks, Window { decoded, .. }| {
                 ticks.start.min(decoded.start)..ticks.end.max(decoded.end)
             });
-            let packets = self.select_video_packets(track, decoded);
+            let packets = select_video_packets(track, index, decoded);
             let chunk = VideoChunk {
                 number: number as u32,
                 start: track.stream.time_base.at(start),
@@ -176,22 +179,6 @@ impl Planner<'_> {
             windows.push(Window { called, decoded });
         }
         windows
-    }
-
-    /// Selects the packets from the keyframe before `ticks` to the second frame of the next chunk.
-    /// The first frame of that chunk is decoded for its checksum, and the deinterlacer needs both
-    /// neighbours of every frame.
-    fn select_video_packets(&self, track: &VideoTrack, ticks: Range<i64>) -> Range<usize> {
-        let table = self.index.packet_table(&track.stream);
-
-        let first_time = if track.may_be_interlaced { ticks.start - 1 } else { ticks.start };
-        let keyframes_before = table.keyframes.partition_point(|key| key.time <= first_time);
-        let first_packet = table.keyframes[..keyframes_before].last().map_or(0, |key| key.packet);
-
-        let times = &table.presentation_times;
-        let frame_after_end = times.get(times.partition_point(|time| *time <= ticks.end));
-        let last_time = frame_after_end.copied().unwrap_or(ticks.end);
-        first_packet..table.count_until(last_time).max(first_packet + 1)
     }
 
     fn add_audio_tasks(&mut self) -> Result<(), &'static str> {
@@ -314,7 +301,7 @@ impl Planner<'_> {
 
     /// Describes the slice with the selected packets, and adds its header to the plan.
     fn add_input(&mut self, selection: &[(Stream, Range<usize>)]) -> Result<Input, &'static str> {
-        let (slice, slice_streams) = self.index.slice(selection);
+        let (input, slice) = describe_input(self.index, selection);
 
         // Except in MP4, all slices have the same header, which is stored only once.
         let headers = &mut self.plan.headers;
@@ -324,18 +311,59 @@ impl Planner<'_> {
         if headers.len() > MAX_HEADERS_BYTES {
             return Err("its header is too large");
         }
-
-        let streams =
-            selection.iter().zip(slice_streams).map(|((stream, _), in_slice)| InputStream {
-                index: stream.index,
-                specifier: in_slice.specifier,
-                shift: in_slice.shift,
-            });
-        Ok(Input {
-            header: (headers.len() - slice.header.len()) as u64..headers.len() as u64,
-            ranges: slice.ranges,
-            streams: streams.collect(),
-            is_estimated: self.index.is_estimated,
-        })
+        let header = (headers.len() - slice.header.len()) as u64..headers.len() as u64;
+        Ok(Input { header, ..input })
     }
+}
+
+/// Describes these ticks of the video as a chunk that has no neighbours.
+pub(super) fn plan_excerpt(
+    track: &VideoTrack,
+    index: &Index,
+    ticks: Range<i64>,
+) -> (VideoChunk, Slice) {
+    let packets = select_video_packets(track, index, ticks.clone());
+    let (input, slice) = describe_input(index, &[(track.stream, packets)]);
+    let chunk = VideoChunk {
+        number: 0,
+        start: track.stream.time_base.at(ticks.start),
+        end: track.stream.time_base.at(ticks.end),
+        is_last: true,
+        input,
+        windows: Vec::new(),
+    };
+    (chunk, slice)
+}
+
+/// Selects the packets from the keyframe before `ticks` to the second frame of the next chunk.
+/// The first frame of that chunk is decoded for its checksum, and the deinterlacer needs both
+/// neighbours of every frame.
+fn select_video_packets(track: &VideoTrack, index: &Index, ticks: Range<i64>) -> Range<usize> {
+    let table = index.packet_table(&track.stream);
+
+    let first_time = if track.may_be_interlaced { ticks.start - 1 } else { ticks.start };
+    let keyframes_before = table.keyframes.partition_point(|key| key.time <= first_time);
+    let first_packet = table.keyframes[..keyframes_before].last().map_or(0, |key| key.packet);
+
+    let times = &table.presentation_times;
+    let frame_after_end = times.get(times.partition_point(|time| *time <= ticks.end));
+    let last_time = frame_after_end.copied().unwrap_or(ticks.end);
+    first_packet..table.count_until(last_time).max(first_packet + 1)
+}
+
+/// Builds the slice with the selected packets. Its header is not yet a part of the input.
+fn describe_input(index: &Index, selection: &[(Stream, Range<usize>)]) -> (Input, Slice) {
+    let (slice, slice_streams) = index.slice(selection);
+    let streams = selection.iter().zip(slice_streams).map(|((stream, _), in_slice)| InputStream {
+        index: stream.index,
+        specifier: in_slice.specifier,
+        shift: in_slice.shift,
+    });
+    let input = Input {
+        header: 0..0,
+        ranges: slice.ranges.clone(),
+        streams: streams.collect(),
+        is_estimated: index.is_estimated,
+    };
+    (input, slice)
 }

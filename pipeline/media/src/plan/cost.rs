@@ -1,24 +1,27 @@
 //! Estimates CPU time, which scheduling and autoscaling need before any task has run.
 
 use crate::model::recipe::Codec;
-use crate::model::renditions::{Renditions, VideoRendition};
+use crate::model::renditions::Renditions;
 use crate::model::source::Source;
+use crate::model::video_rendition::VideoRendition;
 
 /// The time that each task spends on starting ffmpeg and on requests to S3.
 pub const TASK_OVERHEAD_S: f64 = 0.3;
 /// Measuring the loudness of audio takes this share of the time for encoding it.
 pub(super) const LOUDNESS_PASS_SHARE: f64 = 0.3;
+/// Copied audio is only decoded, to check it for damage. That takes this share.
+const AUDIO_DECODING_SHARE: f64 = 0.1;
 
 // These are the speeds of one core in the benchmarks of the recipes `web` and `av1`.
 const DECODED_PIXELS_PER_S: f64 = 200e6;
 const H264_PIXELS_PER_S: f64 = 50e6;
-const AV1_PIXELS_PER_S: f64 = 8e6;
+const AV1_PIXELS_PER_S: f64 = 18e6;
 const AUDIO_SECONDS_PER_S: f64 = 35.0;
 /// This is a guess for a simple function. A model can take a hundred times as long.
 const FUNCTION_PIXELS_PER_S: f64 = 50e6;
 
 // These are the CPU times of the presets as multiples of the default's. They were measured on real
-// footage of about 360p, with x264 0.164 and SVT-AV1 1.4.
+// footage, with x264 0.164, with SVT-AV1 2.3 for its presets 8 to 10, and otherwise with 1.4.
 const H264_PRESET_FACTORS: &[(&str, f64)] = &[
     ("ultrafast", 0.3),
     ("superfast", 0.5),
@@ -29,15 +32,15 @@ const H264_PRESET_FACTORS: &[(&str, f64)] = &[
     ("slow", 4.1),
 ];
 const AV1_PRESET_FACTORS: &[(&str, f64)] = &[
-    ("4", 5.5),
-    ("5", 2.9),
-    ("6", 1.3),
-    ("7", 1.0),
-    ("8", 0.76),
-    ("9", 0.48),
-    ("10", 0.36),
-    ("11", 0.23),
-    ("12", 0.15),
+    ("4", 11.0),
+    ("5", 6.0),
+    ("6", 2.7),
+    ("7", 2.1),
+    ("8", 1.4),
+    ("9", 1.0),
+    ("10", 0.6),
+    ("11", 0.5),
+    ("12", 0.3),
 ];
 
 /// The CPU seconds that transcoding a source takes, without [`TASK_OVERHEAD_S`].
@@ -49,9 +52,12 @@ pub struct Cost {
 
 impl Cost {
     pub fn estimate(source: &Source, renditions: &Renditions) -> Self {
+        let audios = renditions.audios.iter();
+        let audio_share: f64 =
+            audios.map(|audio| if audio.is_copy { AUDIO_DECODING_SHARE } else { 1.0 }).sum();
         Self {
             video_s: estimate_video_s(source, renditions),
-            audio_s: renditions.audios.len() as f64 * source.duration_s / AUDIO_SECONDS_PER_S,
+            audio_s: audio_share * source.duration_s / AUDIO_SECONDS_PER_S,
         }
     }
 
@@ -67,7 +73,8 @@ fn estimate_video_s(source: &Source, renditions: &Renditions) -> f64 {
     }
 
     let decode_frame_s = track.size.pixels() as f64 / DECODED_PIXELS_PER_S;
-    let encode_frame_s: f64 = renditions.videos.iter().map(estimate_encode_frame_s).sum();
+    let encoded = renditions.videos.iter().filter(|video| !video.is_copy);
+    let encode_frame_s: f64 = encoded.map(estimate_encode_frame_s).sum();
     let function_pixels: u64 =
         renditions.functions.iter().map(|function| function.size(track).pixels()).sum();
     let function_frame_s = function_pixels as f64 / FUNCTION_PIXELS_PER_S;
@@ -82,5 +89,5 @@ fn estimate_encode_frame_s(video: &VideoRendition) -> f64 {
     let entry = factors.iter().find(|(preset, _)| *preset == video.settings.preset);
     let factor = entry.map_or(1.0, |(_, factor)| *factor);
 
-    factor * video.size.pixels() as f64 / default_pixels_per_s
+    factor * video.size.pixels() as f64 / default_pixels_per_s / f64::from(video.frame_step)
 }

@@ -1,12 +1,14 @@
 //! Decides how an upload is transcoded: in chunks if it can be split, and otherwise by one task.
 
 use crate::error::BadVideo;
+use crate::model::fitting::{Fitting, Trial};
 use crate::model::limits::Limits;
 use crate::model::recipe::Recipe;
 use crate::model::renditions::Renditions;
 use crate::model::source::Source;
 use crate::plan::boundaries::Opening;
 use crate::plan::chunks::ChunkPlan;
+use crate::plan::copying;
 use crate::plan::cost::Cost;
 use crate::probe::index::Index;
 
@@ -21,6 +23,33 @@ pub struct Probe {
     pub source: Source,
     /// Where its packets are, or why that is unknown.
     pub index: Result<Index, String>,
+    pub trial: Trial,
+}
+
+impl Probe {
+    /// Describes a file that has had no trial.
+    pub fn new(source: Source, index: Result<Index, String>) -> Self {
+        Self { source, index, trial: Trial::default() }
+    }
+
+    /// Applies the recipe's trim, and notes in the source which of its tracks can be copied.
+    pub(super) fn trim_and_assess(
+        self,
+        recipe: &Recipe,
+    ) -> Result<(Source, Result<Index, String>), BadVideo> {
+        let Self { mut source, mut index, trial } = self;
+        match &mut index {
+            Ok(index) => {
+                index.apply_trim(&mut source, &recipe.edits)?;
+                source.fitting = Some(copying::assess(&source, index, trial));
+            }
+            Err(reason) => {
+                source.apply_trim(&recipe.edits, &[])?;
+                source.fitting = Some(Fitting::new(reason, trial));
+            }
+        }
+        Ok((source, index))
+    }
 }
 
 /// The decisions from which the tasks of a job follow.
@@ -42,27 +71,31 @@ impl JobPlan {
     /// # Errors
     /// The trim or the recipe does not fit the source, or the job would exceed a limit.
     pub fn new(recipe: &Recipe, limits: &Limits, probe: Probe) -> Result<Self, BadVideo> {
-        Self::with_opening(recipe, limits, probe, Opening::ShortChunks)
+        Self::with_opening(recipe, limits, probe, Opening::for_playback)
     }
 
+    /// `choose_opening` gets the duration after the trim, in seconds.
     pub(super) fn with_opening(
         recipe: &Recipe,
         limits: &Limits,
         probe: Probe,
-        opening: Opening,
+        choose_opening: fn(f64) -> Opening,
     ) -> Result<Self, BadVideo> {
-        let Probe { mut source, mut index } = probe;
-        match &mut index {
-            Ok(index) => index.apply_trim(&mut source, &recipe.edits)?,
-            Err(_) => source.apply_trim(&recipe.edits, &[])?,
-        }
-
-        let renditions = Renditions::new(recipe, &source)?;
+        let (mut source, index) = probe.trim_and_assess(recipe)?;
+        let mut renditions = Renditions::new(recipe, &source)?;
         limits.check(&source, &renditions)?;
 
+        let opening = choose_opening(source.duration_s);
         let chunks = index.and_then(|index| {
             ChunkPlan::new(&source, &renditions, &index, opening).map_err(str::to_owned)
         });
+        // Only chunks are copied, so that the unchunked task can take over if a copy is damaged.
+        if let Err(reason) = &chunks
+            && let Some(fitting) = &mut source.fitting
+        {
+            fitting.veto = Some(reason.clone());
+            renditions = Renditions::new(recipe, &source)?;
+        }
         let unchunked_cost_s = Cost::estimate(&source, &renditions).total_s();
         Ok(Self { source: Some(source), renditions, chunks, unchunked_cost_s })
     }

@@ -36,7 +36,7 @@ impl SamplePlan {
 
         recipe.edits.start_s = Some(excerpt_s.start);
         recipe.edits.end_s = Some(excerpt_s.end);
-        let plan = JobPlan::with_opening(recipe, limits, probe, Opening::FullChunks)?;
+        let plan = JobPlan::with_opening(recipe, limits, probe, |_| Opening::Full)?;
         let factor = sum_costs_s(&entire) / sum_costs_s(&plan);
         Ok(Self { plan, factor })
     }

@@ -69,6 +69,7 @@ pub fn describe(header: &Header, packets: &Packets) -> Result<Source, BadVideo> 
         tracks,
         warnings,
         trim: None,
+        fitting: None,
     })
 }
 

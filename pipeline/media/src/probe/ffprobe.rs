@@ -144,6 +144,7 @@ pub(super) struct StreamHeader {
     pub height: u32,
     #[serde(skip)]
     pub aperture: Option<Aperture>,
+    #[serde(deserialize_with = "read_name")]
     pub pix_fmt: String,
     pub sample_aspect_ratio: String,
     pub field_order: String,

@@ -18,7 +18,7 @@ use super::ffprobe::{Header, Packets};
 use super::timeline::FileTimeline;
 use super::wrap;
 use crate::container::matroska::Matroska;
-use crate::container::mp4::Movie;
+use crate::container::mp4::{Movie, Track};
 use crate::container::mxf::Mxf;
 use crate::container::{Packet, ReadAt, Slice};
 use crate::error::{BadVideo, MediaError, bad};
@@ -153,6 +153,12 @@ impl Index {
 
     pub(crate) fn packet_table(&self, stream: &Stream) -> &PacketTable {
         &self.tables[&stream.index]
+    }
+
+    /// Returns a stream's samples and format, if the file is an MP4.
+    pub(crate) fn find_mp4_track(&self, stream: &Stream) -> Option<&Track> {
+        let Layout::Mp4(movie) = &self.layout else { return None };
+        movie.find_track(stream.id?).filter(|track| track.time_base == stream.time_base)
     }
 
     /// Builds the slice that holds a non-empty range of packets from each of some streams. It also
@@ -364,6 +370,21 @@ impl PacketTable {
     /// Counts the packets that must be read to get all that are presented at or before `time`.
     pub fn count_until(&self, time: i64) -> usize {
         self.earliest_times.partition_point(|&earliest| earliest <= time)
+    }
+
+    /// Measures the file between the keyframes that enclose `ticks`. Returns 0 without two of them.
+    pub fn measure_bytes_per_tick(&self, ticks: &Range<i64>) -> f64 {
+        let Some(last_index) = self.keyframes.len().checked_sub(1).filter(|index| *index > 0)
+        else {
+            return 0.0;
+        };
+        let count_until = |time| self.keyframes.partition_point(|key| key.time <= time);
+        let first = count_until(ticks.start).saturating_sub(1).min(last_index - 1);
+        let last = count_until(ticks.end - 1).clamp(first + 1, last_index);
+
+        let [first, last] = [first, last].map(|index| self.keyframes[index]);
+        let bytes = self.positions[last.packet].saturating_sub(self.positions[first.packet]);
+        bytes as f64 / (last.time - first.time).max(1) as f64
     }
 
     fn find_position_after(&self, offset: u64) -> Option<u64> {

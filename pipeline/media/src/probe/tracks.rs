@@ -292,5 +292,6 @@ fn describe_stream(stream: &StreamHeader, usage: TrackUse, explanation: String) 
     }
     facts.retain(|fact| !fact.is_empty());
 
-    SourceTrack { index: stream.index, description: facts.join(", "), usage, explanation }
+    let description = facts.join(", ");
+    SourceTrack { index: stream.index, description, usage, explanation, decisions: Vec::new() }
 }

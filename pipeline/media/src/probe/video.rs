@@ -6,7 +6,7 @@ use num_rational::Rational64;
 
 use super::ffprobe::StreamHeader;
 use crate::model::colours::{Colours, Matrix, RefusedMatrix, Transfer};
-use crate::model::source::{Alpha, Crop, Mapping, Projection, Size, Timing, VideoTrack};
+use crate::model::source::{Alpha, Crop, Mapping, Projection, Size, Timing, Turn, VideoTrack};
 use crate::model::time::parse_ratio;
 use crate::model::warning::{Warning, WarningCode};
 
@@ -37,9 +37,12 @@ pub fn describe_video_track(stream: &StreamHeader, timing: Timing) -> VideoTrack
         size = Size { width: size.height, height: size.width };
         pixel_aspect = pixel_aspect.recip();
     }
-    if let Some(matrix) = display_matrix.and_then(|data| data["displaymatrix"].as_str()) {
+    let matrix = display_matrix.and_then(|data| parse_matrix(data["displaymatrix"].as_str()?));
+    if let Some(matrix) = matrix {
         crop = crop.map(|crop| turn_crop(crop, matrix, is_sideways));
     }
+    // The filters that crop and deinterlace come first, and expect rotated frames.
+    let may_turn_late = crop.is_none() && !may_be_interlaced(stream);
 
     VideoTrack {
         stream: stream.to_stream(),
@@ -47,6 +50,8 @@ pub fn describe_video_track(stream: &StreamHeader, timing: Timing) -> VideoTrack
         crop,
         pixel_aspect,
         has_display_matrix: rotation.is_some(),
+        turn: matrix.filter(|_| may_turn_late).and_then(find_turn),
+        pixel_format: stream.pix_fmt.clone(),
         colours: describe_colours(stream, size),
         refused_matrix: find_refused_matrix(stream),
         alpha: find_alpha(stream),
@@ -57,12 +62,26 @@ pub fn describe_video_track(stream: &StreamHeader, timing: Timing) -> VideoTrack
     }
 }
 
-/// Moves each margin to the edge at which it ends up when ffmpeg has rotated or mirrored the frame.
-/// ffprobe prints each row of the `matrix` as an offset with a colon, followed by three numbers.
-fn turn_crop(crop: Crop, matrix: &str, is_sideways: bool) -> Crop {
-    let numbers: Vec<i64> = matrix.split_whitespace().flat_map(str::parse).collect();
-    let [x_to_x, x_to_y, _, y_to_x, y_to_y, ..] = numbers[..] else { return crop };
+/// Reads the four factors that rotate and mirror. ffprobe prints each row of a display matrix as an
+/// offset with a colon, followed by three numbers.
+fn parse_matrix(text: &str) -> Option<[i64; 4]> {
+    let numbers: Vec<i64> = text.split_whitespace().flat_map(str::parse).collect();
+    let [x_to_x, x_to_y, _, y_to_x, y_to_y, ..] = numbers[..] else { return None };
+    Some([x_to_x, x_to_y, y_to_x, y_to_y])
+}
 
+fn find_turn(matrix: [i64; 4]) -> Option<Turn> {
+    match matrix.map(i64::signum) {
+        [0, 1, -1, 0] => Some(Turn::Clockwise),
+        [-1, 0, 0, -1] => Some(Turn::Half),
+        [0, -1, 1, 0] => Some(Turn::Anticlockwise),
+        _ => None,
+    }
+}
+
+/// Moves each margin to the edge at which it ends up when ffmpeg has rotated or mirrored the frame.
+fn turn_crop(crop: Crop, matrix: [i64; 4], is_sideways: bool) -> Crop {
+    let [x_to_x, x_to_y, y_to_x, y_to_y] = matrix;
     let mut turned = crop;
     if is_sideways {
         turned = Crop { left: crop.top, top: crop.left, right: crop.bottom, bottom: crop.right };

@@ -65,7 +65,7 @@ impl Job {
         let (source, index) = recorded::probe(input);
         let limits = Limits::default();
         let JobPlan { source, renditions, chunks, .. } =
-            JobPlan::new(recipe, &limits, Probe { source, index: Ok(index) }).unwrap();
+            JobPlan::new(recipe, &limits, Probe::new(source, Ok(index))).unwrap();
         Self { source: source.unwrap(), chunks, renditions, limits }
     }
 
@@ -129,7 +129,7 @@ fn a_sample_is_an_excerpt_within_the_trim_of_its_recipe() {
         let index = if has_index { Ok(index) } else { Err("it has no index".to_owned()) };
 
         let SamplePlan { plan, factor } =
-            SamplePlan::new(&mut recipe, &Limits::default(), Probe { source, index }).unwrap();
+            SamplePlan::new(&mut recipe, &Limits::default(), Probe::new(source, index)).unwrap();
         let tasks = plan.chunks.unwrap_or_default().tasks.len();
         text += &format!("{case}: {}, {tasks} chunks, factor {factor:.2}\n", json!(recipe.edits));
     }
@@ -154,8 +154,8 @@ fn commands_of_every_shipped_recipe() {
         let job = Job::new(HD, recipe_name);
 
         let mut text = job.render_unchunked(&[]);
-        for stills in &job.renditions.stills {
-            text += &render_command("sheets", &command::tile_sheets(stills));
+        if !job.renditions.stills.is_empty() {
+            text += &render_command("sheets", &command::tile_sheets(&job.renditions.stills));
         }
         assert_snapshot!(format!("recipe-{recipe_name}"), text);
     }
@@ -164,7 +164,7 @@ fn commands_of_every_shipped_recipe() {
 #[test]
 fn commands_of_chunks() {
     let cases: [(&str, &str, &[&str]); 4] = [
-        (HD, "web", &["video-00000", "video-00002", "video-00004", "audio-00000", "audio-00001"]),
+        (HD, "web", &["video-00000", "video-00001", "video-00002", "audio-00000", "audio-00001"]),
         (HD, "av1", &["video-00001"]),
         (MULTILINGUAL, "hls", &["video-00001", "audio-00001"]),
         ("interlaced.ts", "web", &["video-00001"]),

@@ -7,8 +7,8 @@ use vp_transcode::planning::Settings;
 const BYTES_PER_GB: f64 = (1_u64 << 30) as f64;
 /// Audio tasks also fetch the interleaved video. This was measured on a source of 136 s.
 const READS_BY_WORKERS: f64 = 2.5;
-/// `ingest` and `probe` each read a small file without an index once, to find its keyframes.
-const READS_BY_SCAN: f64 = 2.0;
+/// `ingest`, `probe` and any trial each read a small file without an index, to find its keyframes.
+const READS_BY_SCAN: f64 = 3.0;
 /// The workers index a larger one in parts that overlap.
 const READS_BY_INDEXING: f64 = 1.125;
 const INDEXED_EXTENSIONS: [&str; 3] = ["m4v", "mov", "mp4"];

@@ -85,7 +85,7 @@ impl LastJob<'_> {
     fn has_delivered(&self, draft: &Batch, item: &ListedItem) -> bool {
         self.state == SourceState::Done
             && self.has_same_content(item)
-            && self.batch.recipe_fingerprint == draft.recipe_fingerprint
+            && vp_jobs::recipe::satisfies(&self.batch.recipe_fingerprint, &draft.recipe_fingerprint)
     }
 
     /// Whether `item` is neither a new version of this job's source, nor a copy of it.

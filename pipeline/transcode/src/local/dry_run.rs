@@ -87,7 +87,8 @@ fn list_ffmpeg_runs(commands: &Commands<'_>, work: &Work, file: &str) -> Vec<Vec
             }
             add_passes(&mut runs, commands.list_unchunked_passes(file, &[]));
         }
-        Work::Assemble => runs.extend(commands.renditions.stills.iter().map(tile_sheets)),
+        Work::Assemble if commands.renditions.stills.is_empty() => {}
+        Work::Assemble => runs.push(tile_sheets(&commands.renditions.stills)),
         // These start no ffmpeg, or are not planned in advance.
         Work::Index(_)
         | Work::Plan { .. }

@@ -16,9 +16,7 @@ use std::{slice, thread};
 
 use futures::{StreamExt, stream};
 use vp_jobs::records::Submitted;
-use vp_jobs::tasks::{
-    Finished, Outcome, PLAN_TASK, Progress, RETRY_LIMITS, Request, Task, TaskState, Tasks,
-};
+use vp_jobs::tasks::{Finished, Outcome, Progress, RETRY_LIMITS, Request, Task, TaskState, Tasks};
 use vp_jobs::{Plan, Recipe, hash, keys};
 use vp_media::model::warning::{Warning, WarningCode};
 
@@ -138,11 +136,12 @@ impl Runner {
         let ffprobe = LocalFfprobe(&self.transcoder.store);
         let planning = self.transcoder.plan_job(&submitted, recipe, settings, &ffprobe);
         let job = Box::pin(planning).await?;
-        if job.tasks.indexing.is_empty() { Ok(job) } else { Box::pin(self.index(job)).await }
+        Box::pin(self.index(job)).await
     }
 
     /// Runs the tasks that complete a plan. If one fails, the job stays unchunked.
     async fn index(&self, job: Job) -> Result<Job, Failure> {
+        let Some(planner) = job.tasks.indexing.iter().flatten().last() else { return Ok(job) };
         for stage in &job.tasks.indexing {
             if let Err(failure) = self.run_stage(&job.plan, stage).await {
                 (self.observer)(Event::Fallback(&failure));
@@ -151,7 +150,7 @@ impl Runner {
         }
 
         let store = &self.transcoder.store;
-        let plan = store.require_json(&keys::report(&job.plan.job, PLAN_TASK)).await?;
+        let plan = store.require_json(&keys::report(&job.plan.job, &planner.name)).await?;
         let tasks = store.require_json(&keys::tasks(&job.plan.job)).await?;
         Ok(Job { plan, tasks })
     }

@@ -21,7 +21,8 @@ use vp_media::encode::files::{INPUT, WATERMARK};
 use vp_media::model::renditions::Renditions;
 use vp_media::model::source::Source;
 use vp_media::model::task::{Extent, Input, Work};
-use vp_media::package::collect::{Artifact, Collector, rename_for_attempt};
+use vp_media::package::attempts::rename_for_attempt;
+use vp_media::package::collect::{Artifact, Collector};
 use vp_media::package::file::File;
 use vp_media::package::report::Report;
 
@@ -108,6 +109,13 @@ impl<'a> Attempt<'a> {
     /// The renditions that the recipe makes of [`Self::source`].
     pub fn renditions(&self) -> Result<Renditions, Failure> {
         Ok(Renditions::new(&self.plan.spec.recipe, self.source()?)?)
+    }
+
+    /// Creates another scratch directory, with tools that are like those of the attempt.
+    pub fn create_tools(&self) -> Result<Tools, Failure> {
+        let mut tools = Tools::new(self.tools.limits)?;
+        tools.nice = self.tools.nice;
+        Ok(tools)
     }
 
     /// The builder of ffmpeg's arguments.

@@ -10,14 +10,16 @@ use vp_media::encode::command::Commands;
 use vp_media::encode::loudness::Gain;
 use vp_media::encode::passes::Pass;
 use vp_media::model::colours::RefusedMatrix;
+use vp_media::model::fitting::{Fitting, Trial};
 use vp_media::model::renditions::{Renditions, enlarge};
 use vp_media::model::source::Source;
 use vp_media::model::task::{AudioChunk, LOUDNESS_PASSES, VideoChunk};
 use vp_media::model::time::to_f64;
-use vp_media::package::bitrate::{MAX_CORRECTIONS, lower_caps};
 use vp_media::package::collect::{Artifact, Collected};
+use vp_media::package::corrections::{MAX_CORRECTIONS, lower_caps, save_closed_captions};
 use vp_media::package::hls;
 use vp_media::package::report::{BoundaryFrames, Report};
+use vp_media::plan::chunks::SHORT_SOURCE_S;
 use vp_media::probe::list_frame_times;
 
 use super::alpha;
@@ -47,10 +49,13 @@ pub async fn encode_video_chunk(attempt: &Attempt<'_>, chunk: &VideoChunk) -> Re
     if find_larger_source(attempt, source, &exit).is_some() {
         return Err(Failure::bad_video("The picture grows midway."));
     }
+    // A decoder conceals an error, whereas a copy would pass it on to the players.
+    if renditions.copies_video() && (!exit.errors().is_empty() || exit.has_closed_captions) {
+        return Err(Failure::bad_video("The video has damage or captions that rule out a copy."));
+    }
 
     let collect = || attempt.collector(&commands).collect_video_chunk(track, chunk);
-    let (report, artifacts) = enforce_bitrates(&commands, list_passes, run, collect).await?;
-    let report = Report { has_closed_captions: exit.has_closed_captions, ..report };
+    let (report, artifacts) = correct(&commands, &exit, list_passes, run, collect).await?;
     let boundaries = report.boundaries.clone();
     if report.has_closed_captions
         && let Some(master) = hls::write_preview_master(source, &renditions, true)
@@ -97,8 +102,14 @@ pub async fn encode_audio_chunk(attempt: &Attempt<'_>, chunk: &AudioChunk) -> Re
     attempt.fetch_chunk(&chunk.input).await?;
 
     let arguments = |gains: &[Gain]| commands.encode_audio_chunk(chunk, gains);
-    let Normalization { loudness, .. } =
-        loudness::encode_within_peak(attempt, &commands, Some(chunk), gains, arguments).await?;
+    let Normalization { loudness, .. } = if renditions.copies_audio() {
+        if attempt.tools.run_ffmpeg(arguments(&[])).await?.has_skipped_packets {
+            return Err(Failure::bad_video("The audio has damage that rules out a copy."));
+        }
+        Normalization::default()
+    } else {
+        loudness::encode_within_peak(attempt, &commands, Some(chunk), gains, arguments).await?
+    };
 
     let (report, artifacts) = attempt.collector(&commands).collect_audio_chunk(chunk)?;
     attempt.store_results(&Report { loudness, ..report }, &artifacts).await
@@ -109,8 +120,11 @@ pub async fn encode_audio_chunk(attempt: &Attempt<'_>, chunk: &AudioChunk) -> Re
 pub async fn encode_unchunked(attempt: &Attempt<'_>) -> Result<(Report, Vec<Artifact>), Failure> {
     let file = attempt.fetch_upload().await?;
     attempt.fetch_watermark().await?;
-    let mut source = probe_and_trim(attempt, &file).await?;
-    alpha::ignore_if_unused(attempt, &mut source, &file).await?;
+    let mut unverified = find_short_source(attempt);
+    let mut source = match &unverified {
+        Some(source) => source.clone(),
+        None => probe_and_trim(attempt, &file).await?,
+    };
 
     let mut suspended_matrix = None;
     loop {
@@ -131,6 +145,14 @@ pub async fn encode_unchunked(attempt: &Attempt<'_>) -> Result<(Report, Vec<Arti
             |commands: &Commands<'_>| commands.list_unchunked_passes(&file, &normalization.gains);
         let run = async |passes| run_with_progress(attempt, &source, passes).await;
         let exit = run(list_passes(&commands)).await?;
+        if let Some(planned) = unverified.take()
+            && !is_as_planned(&commands, &exit)
+            && let probed = probe_and_trim(attempt, &file).await?
+            && probed != planned
+        {
+            source = probed;
+            continue;
+        }
         match exit.check() {
             Ok(()) => {}
             Err(_) if toggle_prores_filter(&mut source, &mut suspended_matrix) => continue,
@@ -143,13 +165,8 @@ pub async fn encode_unchunked(attempt: &Attempt<'_>) -> Result<(Report, Vec<Arti
         }
 
         let collect = || attempt.collector(&commands).collect_unchunked();
-        let (report, artifacts) = enforce_bitrates(&commands, list_passes, run, collect).await?;
-        let report = Report {
-            loudness: normalization.loudness,
-            has_closed_captions: exit.has_closed_captions,
-            ..report
-        };
-        return Ok((report, artifacts));
+        let (report, artifacts) = correct(&commands, &exit, list_passes, run, collect).await?;
+        return Ok((Report { loudness: normalization.loudness, ..report }, artifacts));
     }
 }
 
@@ -168,6 +185,31 @@ fn toggle_prores_filter(source: &mut Source, suspended: &mut Option<RefusedMatri
     suspended.is_some()
 }
 
+/// Returns the plan's source if the video is short. Probing it again would add a tenth to its cost,
+/// whereas little is lost if it must be encoded twice.
+fn find_short_source(attempt: &Attempt<'_>) -> Option<Source> {
+    let mut source = attempt.plan.spec.source.clone()?;
+    let has_alpha = source.video_track.as_ref().is_some_and(|track| track.alpha.is_some());
+    source.fitting = fit_without_copies(attempt);
+    (source.duration_s <= SHORT_SOURCE_S && source.trim.is_none() && !has_alpha).then_some(source)
+}
+
+/// Returns whether ffmpeg has found the frames that the index lists, and nothing to complain about.
+fn is_as_planned(commands: &Commands<'_>, exit: &Exit) -> bool {
+    let track =
+        commands.source.video_track.as_ref().filter(|_| commands.renditions.decodes_video());
+    exit.errors().is_empty() && track.is_none_or(|track| track.timing.frames == exit.frames)
+}
+
+fn fit_without_copies(attempt: &Attempt<'_>) -> Option<Fitting> {
+    let mut fitting = match &attempt.plan.spec.source {
+        Some(planned) => planned.fitting.clone()?,
+        None => Fitting::new("it has no usable index", Trial::default()),
+    };
+    fitting.veto.get_or_insert_with(|| "its chunks have failed".to_owned());
+    Some(fitting)
+}
+
 /// Probes the file again, because the plan may have no source, or one from a wrong index.
 async fn probe_and_trim(attempt: &Attempt<'_>, file: &str) -> Result<Source, Failure> {
     let Scan { mut source, header, packets } = probe::scan(&attempt.tools, file).await?;
@@ -175,6 +217,8 @@ async fn probe_and_trim(attempt: &Attempt<'_>, file: &str) -> Result<Source, Fai
     if edits.has_trim() {
         source.apply_trim(edits, &list_frame_times(&header, &packets, &source))?;
     }
+    source.fitting = fit_without_copies(attempt);
+    alpha::ignore_if_unused(attempt, &mut source, file).await?;
     Ok(source)
 }
 
@@ -183,26 +227,33 @@ fn find_larger_source(attempt: &Attempt<'_>, source: &Source, exit: &Exit) -> Op
     enlarge(&attempt.plan.spec.recipe, source, exit.largest_frame?)
 }
 
-/// Collects what ffmpeg has written. While a rendition exceeds its bitrate limit, its pass runs
-/// again with a lower cap.
-async fn enforce_bitrates(
+/// Collects what the ffmpeg with this exit has written. Its pass runs again with all frames if they
+/// carry closed captions, and with a lower cap while a rendition exceeds its bitrate limit.
+async fn correct(
     planned: &Commands<'_>,
+    exit: &Exit,
     list_passes: impl Fn(&Commands<'_>) -> Vec<Pass>,
     run: impl AsyncFn(Vec<Pass>) -> Result<Exit, Failure>,
     collect: impl Fn() -> Collected,
 ) -> Result<(Report, Vec<Artifact>), Failure> {
-    let mut capped = planned.renditions.clone();
-    for _ in 0..MAX_CORRECTIONS {
+    let mut used = planned.renditions.clone();
+    let mut corrections = 0;
+    loop {
         let (report, artifacts) = collect()?;
-        match lower_caps(planned.source, planned.renditions, &capped, &report) {
-            Some(lowered) => capped = lowered,
-            None => return Ok((report, artifacts)),
+        let report = Report { has_closed_captions: exit.has_closed_captions, ..report };
+
+        let corrected = save_closed_captions(&used, &report, exit.frames)
+            .or_else(|| lower_caps(planned.source, planned.renditions, &used, &report));
+        match corrected {
+            Some(corrected) if corrections < MAX_CORRECTIONS => used = corrected,
+            _ => return Ok((report, artifacts)),
         }
-        let mut passes = list_passes(&Commands { renditions: &capped, ..*planned });
+        corrections += 1;
+
+        let mut passes = list_passes(&Commands { renditions: &used, ..*planned });
         passes.retain(Pass::encodes);
         run(passes).await?.check()?;
     }
-    Ok(collect()?)
 }
 
 #[derive(Default)]

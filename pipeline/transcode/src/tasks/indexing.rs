@@ -1,4 +1,5 @@
-//! The tasks that probe and plan an upload for which `ingest` would need too long.
+//! The tasks that probe and plan an upload which needs a trial, or for which `ingest` would need
+//! too long.
 
 use futures::{StreamExt, TryStreamExt, stream};
 use tokio::task::spawn_blocking;
@@ -10,6 +11,7 @@ use vp_media::model::task::{IndexMethod, IndexPart, Work};
 use vp_media::plan::job::Probe;
 
 use super::attempt::{Attempt, CONCURRENT_REPORTS};
+use super::trial;
 use crate::failure::Failure;
 use crate::ffprobe::{LocalFfprobe, Query, Report, run_query};
 use crate::planning::plan_work;
@@ -55,7 +57,8 @@ pub async fn plan(attempt: &Attempt<'_>, is_small: bool) -> Result<(), Failure> 
         }
     }
 
-    let probe = Box::pin(probe_upload(attempt, method, &task_names, is_small)).await?;
+    let mut probe = Box::pin(probe_upload(attempt, method, &task_names, is_small)).await?;
+    probe.trial = Box::pin(trial::run(attempt, &probe)).await?;
     // The stages stay in the list, because this task may have to run again.
     let work = plan_work(attempt.plan.clone(), Some(probe), indexing)?;
     attempt.transcoder.store_work(&work.job, work.files).await?;

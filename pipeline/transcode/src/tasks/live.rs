@@ -65,7 +65,7 @@ pub async fn encode_chunk(
 
     let available = LiveInputs {
         // Copied video is not decoded, so it cannot be why ffmpeg fails.
-        has_video: !video.is_empty() && !renditions.copies_video,
+        has_video: !video.is_empty() && !renditions.copies_video(),
         has_audio: !audio.is_empty(),
     };
     let mut result = Box::pin(encode(available)).await;

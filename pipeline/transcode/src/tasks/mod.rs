@@ -16,6 +16,7 @@ mod pack;
 mod padding;
 mod recording;
 mod speech_to_text;
+mod trial;
 
 use std::time::{Duration, Instant};
 

@@ -12,14 +12,14 @@ use std::io::Write;
 use std::slice;
 
 use bytes::Bytes;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
 use vp_jobs::plan::PlannedInput;
 use vp_jobs::records::{AudioSummary, Output, VideoSummary};
 use vp_jobs::tasks::{ASSEMBLE_TASK, Finished, Outcome, Task, Tasks};
 use vp_jobs::{hash, keys};
 use vp_media::encode::command::tile_sheets;
-use vp_media::encode::files::{INPUT, sheet_file};
+use vp_media::encode::files::{sheet_file, stills_file};
 use vp_media::model::renditions::Renditions;
 use vp_media::model::source::Source;
 use vp_media::model::stills::Purpose;
@@ -38,12 +38,9 @@ use super::recording::{self, Layout};
 use crate::failure::Failure;
 use crate::scratch::Scratch;
 use crate::task_list::create_caption_task;
-use crate::tools::Tools;
 
 /// This estimate is high because a machine's first caption task also fetches the model.
 const CAPTION_SPLIT_COST_S: f64 = 20.0;
-/// For a short clip, the ffmpeg of a JPEG takes longer to start than to encode.
-const CONCURRENT_SHEETS: usize = 2;
 
 #[derive(Serialize, Deserialize)]
 pub struct AssembleReport {
@@ -179,11 +176,10 @@ async fn write_outputs(
 
     let mut outputs = Vec::new();
     let mut parts = Vec::new();
-    let encodings = stream::iter(&assembly.sheets).map(|sheets| encode_sheets(attempt, sheets));
-    let directories: Vec<Scratch> = encodings.buffered(CONCURRENT_SHEETS).try_collect().await?;
-    for (sheets, scratch) in assembly.sheets.iter().zip(directories) {
+    let scratch = encode_sheets(attempt, &assembly.sheets).await?;
+    for (series, sheets) in assembly.sheets.iter().enumerate() {
         for number in 0..sheets.stills.sheets() {
-            let jpeg = fs::read(scratch.path(&sheet_file(number)))?;
+            let jpeg = fs::read(scratch.path(&sheet_file(series, number)))?;
             let file = File::from_bytes(sheets.stills.sheet_name(&sheets.name, number), jpeg);
             outputs.push(write_or_split(attempt, &file, &mut parts).await?);
         }
@@ -206,23 +202,25 @@ async fn write_outputs(
     Ok(AssembleReport { finished, parts, speech: assembly.speech, presentations })
 }
 
-/// Turns raw frames into JPEGs in a new scratch directory: a poster, or sheets of tiles.
-async fn encode_sheets(attempt: &Attempt<'_>, sheets: &Sheets) -> Result<Scratch, Failure> {
-    let mut tools = Tools::new(attempt.tools.limits)?;
-    tools.nice = attempt.tools.nice;
-
-    let mut input = fs::File::create(tools.scratch.path(INPUT))?;
-    let mut frames = attempt.read_artifacts(&sheets.artifacts);
-    if sheets.stills.purpose == Purpose::Poster {
-        let candidates: Vec<_> = frames.try_collect().await?;
-        input.write_all(&candidates[choose_poster(&candidates)])?;
-    } else {
-        while let Some(frame) = frames.try_next().await? {
-            input.write_all(&frame)?;
+/// Turns raw frames into JPEGs in a new scratch directory: posters, and sheets of tiles.
+async fn encode_sheets(attempt: &Attempt<'_>, all_sheets: &[Sheets]) -> Result<Scratch, Failure> {
+    let tools = attempt.create_tools()?;
+    for (series, sheets) in all_sheets.iter().enumerate() {
+        let mut input = fs::File::create(tools.scratch.path(&stills_file(series)))?;
+        let mut frames = attempt.read_artifacts(&sheets.artifacts);
+        if sheets.stills.purpose == Purpose::Poster {
+            let candidates: Vec<_> = frames.try_collect().await?;
+            input.write_all(&candidates[choose_poster(&candidates)])?;
+        } else {
+            while let Some(frame) = frames.try_next().await? {
+                input.write_all(&frame)?;
+            }
         }
     }
 
-    tools.run_ffmpeg(tile_sheets(&sheets.stills)).await?;
+    if !all_sheets.is_empty() {
+        tools.run_ffmpeg(tile_sheets(all_sheets.iter().map(|sheets| &sheets.stills))).await?;
+    }
     Ok(tools.scratch)
 }
 

@@ -277,7 +277,7 @@ impl Archived {
 
         // HLS needs every segment, and all in one format.
         if unrecorded_s == 0.0
-            && !self.renditions.copies_video
+            && !self.renditions.copies_video()
             && let Ok(assembly) = assemble::assemble(&source, &self.renditions, &reports, &[])
         {
             return Ok(Layout { source, renditions: self.renditions, assembly });

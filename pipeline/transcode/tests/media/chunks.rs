@@ -254,17 +254,17 @@ async fn slow_adjacent_chunks_notice_a_frame_that_only_claims_to_be_a_keyframe()
         "clip.mov",
         "LONG_VIDEO -s 128x96 -c:v h263 -g 100 -sc_threshold 1000000000 -movflags +faststart",
     );
-    // The index now lists a false keyframe, at which the third chunk begins.
+    // The index now lists a false keyframe, at which the second chunk begins.
     patch_box(&clip, b"stss", 12, &[51]);
 
-    for (first, second) in [(1, 2), (2, 1)] {
+    for (first, second) in [(0, 1), (1, 0)] {
         let job = fixture.plan(&clip, VIDEO).await.unwrap();
         fixture.run(&job, &job.tasks.chunks[first]).await.unwrap();
         let failure = fixture.run(&job, &job.tasks.chunks[second]).await.unwrap_err();
         assert_eq!(failure.state, TaskState::Failed, "{failure}");
         assert!(failure.reason.contains("differ in their common frame"), "{failure}");
 
-        let failure = fixture.finish(&job.plan, &job.tasks.chunks[4..]).await.err().unwrap();
+        let failure = fixture.finish(&job.plan, &job.tasks.chunks[2..]).await.err().unwrap();
         assert_eq!(failure.task, "assemble", "{failure}");
 
         // The fallback ignores the artifacts that the chunks have left.

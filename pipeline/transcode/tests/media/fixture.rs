@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 use vp_common::process::find_binary;
-use vp_jobs::tasks::{Finished, Outcome, Task, TaskState};
+use vp_jobs::tasks::{Finished, Outcome, TRIAL_TASK, Task, TaskState};
 use vp_jobs::{Plan, Recipe, hash};
 use vp_media::model::warning::WarningCode;
 use vp_transcode::local::{Event, Runner, TaskFailure};
@@ -122,7 +122,9 @@ impl Fixture {
         if let Ok(job) = &result
             && self.settings.scan_bytes == 0
         {
-            assert!(job.tasks.indexing.is_empty(), "the index of {} is not used", clip.display());
+            let needs_only_trial =
+                job.tasks.indexing.iter().flatten().all(|task| task.name == TRIAL_TASK);
+            assert!(needs_only_trial, "the index of {} is not used", clip.display());
         }
         result.map_err(|failure| TaskFailure {
             task: "plan".to_owned(),

@@ -297,9 +297,9 @@ def rows(frame): return {'noise': np.random.random(), 'mean': frame.pixels.mean(
 def transform(frame): return np.random.randint(0, 30, frame.pixels.shape, np.uint8)
 ";
     let mut harness = Harness::new(code).await;
-    harness.fixture.edits = Some(r#"{"end_s": 2.4}"#.to_owned());
+    harness.fixture.edits = Some(r#"{"end_s": 3.4}"#.to_owned());
     let fixture = &harness.fixture;
-    let clip = fixture.make("clip.mp4", "LONG_VIDEO -t 3 X264 -g 25");
+    let clip = fixture.make("clip.mp4", "LONG_VIDEO -t 4 X264 -g 25");
     let outputs = format!(
         "{IMAGES}, {ROWS}, {{name: poster.jpg, kind: poster}}, {{name: hls.m3u8, kind: hls}}, \
          {{name: seek.vtt, kind: thumbnails, columns: 1, rows: 1}}"
@@ -317,7 +317,7 @@ def transform(frame): return np.random.randint(0, 30, frame.pixels.shape, np.uin
         assert!(decode_frames(&file).concat().into_iter().max().unwrap() < 40, "{file:?}");
     }
     let rows = read_rows(&first);
-    assert_eq!(rows.len(), 60);
+    assert_eq!(rows.len(), 85);
     assert!(rows[0]["mean"].as_f64().unwrap() > 80.0, "rows must see the source");
 
     fs::remove_file(find_file(keys::report(&job.plan.job, "assemble"))).unwrap();

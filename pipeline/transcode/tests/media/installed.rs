@@ -39,13 +39,10 @@ fn wrap(fixture: &Fixture, name: &str, cases: &str) {
 
 /// Works like [`wrap`], for an ffmpeg without `zscale` and SVT-AV1.
 fn wrap_smaller_build(fixture: &Fixture) {
-    let mut cases = "*zscale*|*libsvtav1*) exit 1;;".to_owned();
-    for option in ["-filters", "-encoders"] {
-        let output = Command::new("ffmpeg").arg(option).output().unwrap();
-        let listing = String::from_utf8(output.stdout).unwrap().replace('\'', "");
-        let listing = listing.replace("zscale", "other").replace("libsvtav1", "other");
-        cases += &format!("{option}) echo '{listing}'; exit;;");
-    }
+    let output = Command::new("ffmpeg").arg("-filters").output().unwrap();
+    let answer = String::from_utf8([output.stderr, output.stdout].concat()).unwrap();
+    let answer = answer.replace('\'', "").replace("zscale", "other").replace("libsvtav1", "other");
+    let cases = format!("*zscale*|*libsvtav1*) exit 1;; -filters) echo '{answer}'; exit;;");
     wrap(fixture, "ffmpeg", &cases);
     wrap(fixture, "ffprobe", "");
 }
@@ -104,7 +101,8 @@ fn an_ffmpeg_that_is_absent_old_or_broken_is_explained_before_any_work() {
     fs::write(fixture.path("clip.mp4"), "no video").unwrap();
     let run = || run_with_own_tools(&fixture, &["run", "clip.mp4"]);
     let pretend = |release: &str, library: &str| {
-        format!("-version) echo 'ffmpeg version {release} (c)\nlibavformat {library}'; exit;;")
+        let banner = format!("ffmpeg version {release} (c)\n  libavformat {library}");
+        format!("-version|-filters) echo '{banner}'; exit;;")
     };
 
     wrap(&fixture, "ffmpeg", "");

@@ -276,7 +276,7 @@ async fn slow_ffmpeg_does_not_keep_frames_while_it_waits_for_a_still_or_the_end_
                    {name: sheet.jpg, kind: contact_sheet, columns: 1, rows: 1}";
     let job = fixture.plan(&clip, outputs).await.unwrap();
 
-    for task in [&job.tasks.chunks[4], &job.tasks.unchunked] {
+    for task in [&job.tasks.chunks[2], &job.tasks.unchunked] {
         let mut peak_kib = 0;
         let watch = async {
             loop {

@@ -11,6 +11,7 @@ mod cli;
 mod colour_tags;
 mod edits;
 mod examples;
+mod fitting;
 mod fixture;
 mod functions;
 mod indexing;

@@ -201,20 +201,20 @@ async fn slow_a_poster_is_not_black() {
             &decode_frames(&clip)[325]
         ) < 6.0
     );
-    // The first chunks get no task, because they contain no candidate for the poster.
-    assert_eq!(job.tasks.chunks[0].name, "video-00002");
+    // The first chunk gets no task, because it contains no candidate for the poster.
+    assert_eq!(job.tasks.chunks[0].name, "video-00001");
 }
 
 #[tokio::test]
 #[ignore = "needs ffmpeg: run make e2e"]
 async fn slow_the_preview_lists_what_the_tasks_write_and_the_first_two_make_it_playable() {
     let fixture = Fixture::new();
-    let clip = fixture.make("clip.mp4", "LONG_VIDEO LONG_AUDIO X264");
+    let clip = fixture.make("clip.mp4", "LONG_VIDEO LONG_AUDIO X264 -g 50");
     let store = fixture.store();
     let job = fixture.plan(&clip, VIDEO).await.unwrap();
     let starts: Vec<_> = job.tasks.chunks.iter().map(|task| task.start_s).collect();
     assert!(job.tasks.has_preview);
-    assert_eq!(starts[..3], [0.0, 0.0, 1.0]);
+    assert_eq!(starts[..3], [0.0, 0.0, 2.0]);
     assert!(starts.is_sorted(), "{starts:?}");
 
     let result = fixture.finish(&job.plan, &job.tasks.chunks).await.unwrap();

@@ -56,7 +56,7 @@ async fn slow_videos_and_stills_do_not_depend_on_the_processor() {
     let files = [files::video_file(0), files::video_file(1), still.clone()];
     assert_equal_bytes(directory, &transcode, &files);
 
-    fs::rename(directory.join(still), directory.join(files::INPUT)).unwrap();
-    let tile = command::tile_sheets(&renditions.stills[0]);
-    assert_equal_bytes(directory, &tile, &[files::sheet_file(0)]);
+    fs::rename(directory.join(still), directory.join(files::stills_file(0))).unwrap();
+    let tile = command::tile_sheets(&renditions.stills);
+    assert_equal_bytes(directory, &tile, &[files::sheet_file(0, 0)]);
 }

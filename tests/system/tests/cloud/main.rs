@@ -262,7 +262,7 @@ fn a_cluster_is_deployed_changed_removed_and_deployed_again_with_its_videos() {
     let hashes = region.wait_job(&before, JOB_LIMIT).unwrap();
 
     operator.run("shell vpctl -o json resize workers --type c5.large");
-    let reverted = json!([{"what": "workers type", "from": "c5.large", "to": "c6i.large"}]);
+    let reverted = json!([{"what": "workers type", "from": "c5.large", "to": "c7a.large"}]);
     assert_eq!(operator.run("diff")["changes"], reverted);
     operator.refused("up", "", "undoes `vpctl resize`");
     operator.configure("workers: {type: c5.large, max: 3}");

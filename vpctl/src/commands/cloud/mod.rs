@@ -36,7 +36,7 @@ pub async fn run(screen: &Screen, arguments: CloudArguments) -> Exit {
             CloudCommand::Up { yes, timeout } => {
                 let cloud = connect.await?;
                 let release = open_release(release)?;
-                cloud.wait_for_earlier_operation().await?;
+                let cloud = prepare_plan(cloud).await?;
                 match up::run(&cloud, &release, screen, yes, Duration::from_secs(timeout)).await {
                     Err(failure @ Failure::Deploy(DeployError::RollingBack { .. })) => {
                         follow_rollback(&cloud, screen, failure).await
@@ -51,14 +51,14 @@ pub async fn run(screen: &Screen, arguments: CloudArguments) -> Exit {
                 up::finalize(&connect.await?, &open_release(release)?, screen, yes).await
             }
             CloudCommand::RotateRoot(options) => {
-                rotate_root::run(&connect.await?, &open_release(release)?, screen, options).await
+                let cloud = connect.await?.choose_workers_type().await?;
+                rotate_root::run(&cloud, &open_release(release)?, screen, options).await
             }
             CloudCommand::ResetKeys { yes } => {
                 rotate_root::reset_keys(&connect.await?, screen, yes).await
             }
             CloudCommand::Diff => {
-                let cloud = connect.await?;
-                cloud.wait_for_earlier_operation().await?;
+                let cloud = prepare_plan(connect.await?).await?;
                 let plan = Plan::build(&cloud, &open_release(release)?).await?;
                 view::show(screen, &plan, &plan::render(&plan, screen))
             }
@@ -76,6 +76,11 @@ pub async fn run(screen: &Screen, arguments: CloudArguments) -> Exit {
     let advice = "interrupted; what exists on AWS stays and costs money: \
                 `vpctl cloud up` continues, `vpctl cloud down` removes it";
     screen.run_interruptibly(work, advice).await.map_err(add_cloud_advice)
+}
+
+async fn prepare_plan(cloud: Cloud) -> Result<Cloud, DeployError> {
+    cloud.wait_for_earlier_operation().await?;
+    cloud.choose_workers_type().await
 }
 
 /// Finds the audit log of the cluster that the operator's files name.

@@ -113,6 +113,9 @@ pub fn render_details(job: &Job, screen: &Screen) -> String {
 
     for track in &job.tracks {
         add_row("track", Some(track.to_string()));
+        for sentence in &track.decisions {
+            add_row("", Some(sentence.clone()));
+        }
     }
     for FailedAttempt { task, attempt, worker, reason } in &job.failed_attempts {
         let worker = worker.as_deref().unwrap_or("an unknown worker");

@@ -313,6 +313,7 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
   },
   "SourceTrack": {
     "properties": {
+      "decisions": {"items": {"type": "string"}, "type": "array"},
       "description": {"type": "string"},
       "explanation": {"type": "string"},
       "index": {"format": "uint", "minimum": 0, "type": "integer"},

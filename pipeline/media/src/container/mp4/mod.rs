@@ -5,10 +5,12 @@
 //! of the outputs.
 //!
 //! The `mp4_atom` crate handles the boxes whose fields matter here. All others are copied as bytes.
-//! That includes the sample description, so slicing works for every codec that ffmpeg knows.
+//! That includes the sample description, so slicing works for every codec that ffmpeg knows. Only
+//! `codecs` looks inside it, for the tracks that are copied.
 
 mod aperture;
 mod boxes;
+mod codecs;
 mod description;
 mod fragments;
 mod read;
@@ -20,6 +22,7 @@ pub(crate) mod write;
 
 pub use aperture::read_apertures;
 pub(crate) use boxes::{find, wrap};
+pub(crate) use codecs::{H264, describe_aac};
 pub(crate) use description::{
     codec_name, coded_size, is_same_video_format, sample_entry, video_configuration,
 };

@@ -11,7 +11,12 @@ const EXACT: &str = "accurate_rnd+full_chroma_int+full_chroma_inp+bitexact";
 /// YUV is 4:2:0 with limited range here, and RGB has full range.
 #[derive(Clone, Copy)]
 pub enum MatrixConversion {
-    Between { from: Matrix, to: Matrix },
+    Between {
+        from: Matrix,
+        to: Matrix,
+    },
+    /// The result has BT.601 colours and full range.
+    ToJpeg(Matrix),
     ToRgb(Matrix),
     FromRgb(Matrix),
 }
@@ -20,7 +25,7 @@ impl MatrixConversion {
     pub fn list_all() -> Vec<Self> {
         let mut conversions = Vec::new();
         for from in Matrix::ALL {
-            conversions.extend([Self::ToRgb(from), Self::FromRgb(from)]);
+            conversions.extend([Self::ToJpeg(from), Self::ToRgb(from), Self::FromRgb(from)]);
             conversions.extend(Matrix::ALL.map(|to| Self::Between { from, to }));
         }
         conversions
@@ -31,6 +36,9 @@ impl MatrixConversion {
             Self::Between { from, to } => {
                 let from = from.zscale_name();
                 format!("zscale=min={from}:m={}:rin=limited:r=limited", to.zscale_name())
+            }
+            Self::ToJpeg(matrix) => {
+                format!("zscale=min={}:m=170m:rin=limited:r=full", matrix.zscale_name())
             }
             Self::ToRgb(matrix) => {
                 let matrix = matrix.zscale_name();
@@ -49,6 +57,7 @@ impl MatrixConversion {
 
         let options = match self {
             Self::Between { from, to } => format!("{}:{}", input(from), output(to)),
+            Self::ToJpeg(matrix) => input(matrix) + ":out_color_matrix=smpte170m:out_range=pc",
             Self::ToRgb(matrix) => input(matrix),
             Self::FromRgb(matrix) => output(matrix),
         };

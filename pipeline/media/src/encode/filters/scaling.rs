@@ -2,14 +2,17 @@
 //! look the same.
 
 use crate::encode::filters::matrix::MatrixConversion;
+use crate::encode::filters::tone_mapping::{self, is_p3, needs_linear_light};
 use crate::model::colours::{Colours, Matrix, Transfer};
 use crate::model::recipe::Effect;
-use crate::model::source::{Crop, Size, VideoTrack};
+use crate::model::source::{Crop, Size, Turn, VideoTrack};
+use crate::model::video_rendition::VideoRendition;
 
 /// Without `accurate_rnd` and `bitexact`, the output would depend on the processor.
 pub const SCALER_FLAGS: &str = "bicubic+accurate_rnd+full_chroma_int+bitexact";
-/// The reference white of HDR (ITU-R BT.2408), which becomes the white of SDR.
-const HDR_WHITE_NITS: u32 = 203;
+/// `zscale` resizes three times as fast as `scale`, whose coefficients these are.
+pub const RESIZE: &str = "zscale=f=bicubic:param_a=0:param_b=0.6:";
+const KEEP_FULL_RANGE: &str = ":in_range=pc:out_range=pc";
 /// A frame whose aspect ratio is off by less than this share is stretched instead of padded.
 const ASPECT_TOLERANCE: f64 = 0.02;
 
@@ -49,6 +52,16 @@ pub fn clear_refused_matrix(track: &VideoTrack) -> Vec<String> {
     vec!["setparams=colorspace=unknown:color_primaries=unknown:color_trc=unknown".to_owned()]
 }
 
+/// Rotates frames that ffmpeg has not rotated by itself.
+pub fn turn(track: &VideoTrack) -> Vec<String> {
+    let filter = track.turn.map(|turn| match turn {
+        Turn::Clockwise => "transpose=clock",
+        Turn::Half => "hflip,vflip",
+        Turn::Anticlockwise => "transpose=cclock",
+    });
+    Vec::from_iter(filter.map(str::to_owned))
+}
+
 /// Cuts off what the container hides. It must follow deinterlacing, because it can swap the fields.
 pub fn crop(track: &VideoTrack) -> Vec<String> {
     let Some(Crop { left, top, right, bottom }) = track.crop else { return Vec::new() };
@@ -78,24 +91,109 @@ pub fn composite_over_black(track: &VideoTrack) -> Vec<String> {
 
 /// Scales frames to `size`, converts them to 8-bit SDR in 4:2:0, and applies the target's effect.
 pub fn scale(track: &VideoTrack, size: Size, target: Target) -> Vec<String> {
-    let matrix = target.matrix();
-    let conversion = convert_colours(&track.colours, matrix, target.is_full_range());
-    let pixel_format = if target.is_full_range() { "yuvj420p" } else { "yuv420p" };
-
-    let mut filters = vec![
-        scale_to_fit(track, size) + &conversion.scale_options,
-        // Padding must come before `zscale`, which would stretch a frame to the size of the first.
-        pad(size),
-    ];
-    filters.extend(conversion.filters);
-    filters.push(format!("format={pixel_format}"));
-    filters.push(format!("setsar={:.12}:max=4096", target.pixel_aspect(track, size)));
-
-    if let Target::Video(effect, _) = target {
-        filters.extend(apply_effect(effect));
-        filters.push(tag_colours(&track.colours, matrix));
+    let mut filters = convert(track, size, target, pad(size));
+    if let Target::Video(effect, matrix) = target {
+        filters.extend(finish(track, matrix, effect, matrix));
     }
     filters
+}
+
+/// The first filters of a graph that feeds several videos, and the frames that they yield.
+pub struct Base {
+    pub filters: Vec<String>,
+    pub size: Size,
+    pub matrix: Matrix,
+}
+
+/// Turns frames into 8-bit SDR in 4:2:0 of one size, from which [`resize`] and [`finish`] make
+/// videos up to the `largest`. `is_decoded` is false after a function. `drop_repeats` is a filter.
+pub fn prepare_base(
+    track: &VideoTrack,
+    largest: &VideoRendition,
+    is_decoded: bool,
+    drop_repeats: Option<&str>,
+) -> Base {
+    let VideoRendition { size, matrix, .. } = *largest;
+    let colours = &track.colours;
+    // Only `scale` copes with a size that changes, but it costs nothing while it has no work.
+    let is_plain = is_decoded
+        && ["yuv420p", "yuvj420p", "yuv420p10le"].contains(&track.pixel_format.as_str())
+        && track.alpha.is_none()
+        && !colours.is_rgb
+        && track.size == track.size.scale(1.0);
+
+    let mut filters = if needs_linear_light(colours) && !colours.is_rgb {
+        tone_map(track, if is_plain { track.size } else { size }, size, matrix)
+    } else if is_plain {
+        // Padding copies each frame, so here it is done only once.
+        let padding = drop_repeats.map_or(pad(track.size), |filter| widen(track.size, filter));
+        let target = Target::Video(Effect::None, colours.matrix);
+        let filters = convert(track, track.size, target, padding);
+        return Base { filters, size: track.size, matrix: colours.matrix };
+    } else {
+        convert(track, size, Target::Video(Effect::None, matrix), pad(size))
+    };
+    filters.extend(drop_repeats.map(|filter| widen(size, filter)));
+    Base { filters, size, matrix }
+}
+
+/// Fits frames to one size, and then gives them `size` and the colours of SDR.
+fn tone_map(track: &VideoTrack, fitted_size: Size, size: Size, matrix: Matrix) -> Vec<String> {
+    let range = if track.colours.is_full_range { KEEP_FULL_RANGE } else { "" };
+    let mut filters = vec![scale_to_fit(track, fitted_size) + range, pad(fitted_size)];
+    if fitted_size != size {
+        filters.push(format!("{RESIZE}w={}:h={}", size.width, size.height));
+    }
+    filters.push(tone_mapping::convert_quickly(&track.colours, matrix, size));
+    filters.push(set_pixel_aspect(track.pixel_aspect_at(size)));
+    filters
+}
+
+/// Works like [`pad`], and applies a filter while the frames have an additional margin.
+/// `mpdecimate` ignores their edges, where a terminal has its first column.
+fn widen(Size { width, height }: Size, filter: &str) -> String {
+    // A narrower margin would misalign the rows, which `zscale` would then copy.
+    let pad = format!("pad={width}+128:{height}+8:-1:-1:eval=frame");
+    format!("{pad},{filter},crop={width}:{height}")
+}
+
+/// Works like [`scale`], but leaves the effect and the colour tags to [`finish`].
+fn convert(track: &VideoTrack, size: Size, target: Target, padding: String) -> Vec<String> {
+    let keeps_size = size == track.size;
+    let conversion =
+        convert_colours(&track.colours, target.matrix(), target.is_full_range(), keeps_size);
+    let pixel_format = if target.is_full_range() { "yuvj420p" } else { "yuv420p" };
+
+    let mut filters = vec![scale_to_fit(track, size) + &conversion.scale_options];
+    filters.extend(conversion.range_filters);
+    // Padding must come before `zscale`, which would stretch a frame to the size of the first.
+    filters.push(padding);
+    filters.extend(conversion.filters);
+    filters.push(format!("format={pixel_format}"));
+    filters.push(set_pixel_aspect(target.pixel_aspect(track, size)));
+    filters
+}
+
+/// Scales the frames of a [`Base`], or of a larger video.
+pub fn resize(track: &VideoTrack, size: Size) -> Vec<String> {
+    let Size { width, height } = size;
+    let scale = format!("{RESIZE}w={width}:h={height},format=yuv420p");
+    vec![scale, set_pixel_aspect(track.pixel_aspect_at(size))]
+}
+
+/// Prepares frames of the right size for one encoder. They have the matrix `from`.
+pub fn finish(track: &VideoTrack, from: Matrix, effect: Effect, to: Matrix) -> Vec<String> {
+    let mut filters = Vec::new();
+    if from != to {
+        filters.push(MatrixConversion::Between { from, to }.with_zscale() + ",format=yuv420p");
+    }
+    filters.extend(apply_effect(effect));
+    filters.push(tag_colours(&track.colours, to));
+    filters
+}
+
+fn set_pixel_aspect(pixel_aspect: f64) -> String {
+    format!("setsar={pixel_aspect:.12}:max=4096")
 }
 
 /// Scales frames to `size`, and converts them to the 8-bit SDR in RGB that a function gets.
@@ -123,7 +221,7 @@ pub fn scale_for_function(track: &VideoTrack, size: Size) -> Vec<String> {
 pub fn convert_transformed(track: &VideoTrack, size: Size) -> Vec<String> {
     let to_yuv = MatrixConversion::FromRgb(size.guess_matrix()).with_zscale();
     let pixel_aspect = track.display_aspect() * f64::from(size.height) / f64::from(size.width);
-    vec![format!("{to_yuv},format=yuv420p"), format!("setsar={pixel_aspect:.12}:max=4096")]
+    vec![format!("{to_yuv},format=yuv420p"), set_pixel_aspect(pixel_aspect)]
 }
 
 pub fn describe_transformed(source: &Colours, size: Size) -> Colours {
@@ -174,77 +272,57 @@ fn choose_primaries(source: &Colours) -> &str {
 #[derive(Default)]
 struct ColourConversion {
     scale_options: String,
+    /// These come before any padding, whose black has limited range.
+    range_filters: Vec<String>,
     filters: Vec<String>,
 }
 
-fn convert_colours(source: &Colours, matrix: Matrix, to_full_range: bool) -> ColourConversion {
+fn convert_colours(
+    source: &Colours,
+    matrix: Matrix,
+    to_full_range: bool,
+    keeps_size: bool,
+) -> ColourConversion {
     // Unless `scale` is given both ranges, what it does to full range depends on the pixel format,
     // on whether the size changes, and on ffmpeg's version.
-    let in_range = name_scale_range(source.is_full_range);
-
     let mut conversion = ColourConversion::default();
     // A video keeps the primaries of P3 as a tag, but a JPEG has none.
     if needs_linear_light(source) || (to_full_range && is_p3(source) && !source.is_rgb) {
         if source.is_full_range {
-            conversion.scale_options = ":in_range=pc:out_range=pc".to_owned();
+            conversion.scale_options = KEEP_FULL_RANGE.to_owned();
         }
-        conversion.filters = convert_wide_gamut(source, matrix, to_full_range);
+        conversion.filters = tone_mapping::convert_exactly(source, matrix, to_full_range);
     } else if source.is_rgb {
         conversion.scale_options = format!(":{}", convert_from_rgb(matrix, to_full_range));
-    } else if to_full_range {
-        conversion.scale_options = format!(
-            ":in_color_matrix={}:out_color_matrix={}:in_range={in_range}:out_range=pc",
-            source.matrix.scale_name(),
-            matrix.scale_name(),
-        );
     } else {
-        if source.is_full_range {
+        if source.is_full_range && keeps_size {
+            // `scale` would resample each frame to its own size, which takes four times as long.
+            conversion.scale_options = KEEP_FULL_RANGE.to_owned();
+            conversion.range_filters = limit_range();
+        } else if source.is_full_range {
             conversion.scale_options = ":in_range=pc:out_range=tv".to_owned();
         }
-        if source.matrix != matrix {
-            let zscale =
-                MatrixConversion::Between { from: source.matrix, to: matrix }.with_zscale();
-            conversion.filters = vec!["format=yuv420p".to_owned(), zscale];
+        let change = if to_full_range {
+            Some(MatrixConversion::ToJpeg(source.matrix))
+        } else {
+            let from = source.matrix;
+            (from != matrix).then_some(MatrixConversion::Between { from, to: matrix })
+        };
+        if let Some(change) = change {
+            conversion.filters = vec!["format=yuv420p".to_owned(), change.with_zscale()];
         }
     }
     conversion
 }
 
-fn needs_linear_light(source: &Colours) -> bool {
-    source.transfer != Transfer::Sdr || source.primaries == "bt2020"
-}
-
-fn is_p3(source: &Colours) -> bool {
-    matches!(source.primaries.as_str(), "smpte431" | "smpte432")
-}
-
-/// Converts BT.2020 or P3 to BT.709 through linear light, and tone-maps HDR on the way.
-fn convert_wide_gamut(source: &Colours, matrix: Matrix, to_full_range: bool) -> Vec<String> {
-    let in_matrix = source.matrix.zscale_name();
-    let in_range = name_zscale_range(source.is_full_range);
-    let in_transfer = match source.transfer {
-        Transfer::Sdr => "709",
-        Transfer::Pq => "smpte2084",
-        Transfer::Hlg => "arib-std-b67",
-    };
-    let in_primaries = if is_p3(source) { &source.primaries } else { "2020" };
-    let input = format!("min={in_matrix}:tin={in_transfer}:pin={in_primaries}:rin={in_range}");
-
-    let mut filters = vec![
-        format!("zscale={input}:t=linear:p=709:npl={HDR_WHITE_NITS}"),
-        "format=gbrpf32le".to_owned(),
-    ];
-    if source.transfer != Transfer::Sdr {
-        filters.push("tonemap=mobius:desat=0".to_owned());
-    }
-
-    // Integers clip the colours outside BT.709. With AVX-512, `zscale` would leave their components
-    // negative, which darkens them. Its exact mode clips too, but doubles the CPU time.
-    filters.push("zscale=t=709:p=709:r=full,format=gbrp16le".to_owned());
-
-    let out_range = name_zscale_range(to_full_range);
-    filters.push(format!("zscale=m={}:r={out_range}", matrix.zscale_name()));
-    filters
+/// Converts full range to limited range (ITU-T H.273, 8.3). The table truncates, so 0.5 is added.
+fn limit_range() -> Vec<String> {
+    let chroma = "128.5+(val-128)*224/255";
+    vec![
+        "format=yuv420p".to_owned(),
+        format!("lutyuv=y=16.5+val*219/255:u={chroma}:v={chroma}"),
+        "setparams=range=tv".to_owned(),
+    ]
 }
 
 /// Returns the options with which the `scale` filter converts RGB to YUV.
@@ -255,8 +333,4 @@ pub fn convert_from_rgb(matrix: Matrix, to_full_range: bool) -> String {
 
 fn name_scale_range(is_full_range: bool) -> &'static str {
     if is_full_range { "pc" } else { "tv" }
-}
-
-fn name_zscale_range(is_full_range: bool) -> &'static str {
-    if is_full_range { "full" } else { "limited" }
 }

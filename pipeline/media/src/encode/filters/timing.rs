@@ -11,8 +11,13 @@ use crate::model::task::VideoChunk;
 use crate::model::time::{ROUNDING_S, Timestamp, to_f64};
 use crate::probe::index::END;
 
-/// The frame rate that [`retime_and_repeat`] yields.
-const REPEAT_FPS: u32 = 30;
+/// A frame differs from the last one that was kept if the absolute differences in one block of 8×8
+/// pixels add up to more than this. A full stop in small, grey type has three times as much.
+const MAX_BLOCK_DIFFERENCE: u32 = 128;
+/// It also differs if many blocks have more than this, as in a slow fade.
+const MAX_COMMON_DIFFERENCE: u32 = 48;
+/// "Many" is this share of the blocks of 16×16 pixels.
+const COMMON_SHARE: f64 = 0.1;
 
 /// Deinterlaces the frames that are marked as interlaced, and keeps the frame rate.
 pub fn deinterlace(track: &VideoTrack) -> Vec<String> {
@@ -45,12 +50,34 @@ pub fn retime(track: &VideoTrack, shift: Timestamp) -> Vec<String> {
 }
 
 /// Works like [`retime`], but also repeats each frame for as long as it is displayed.
-pub fn retime_and_repeat(track: &VideoTrack, shift: Timestamp) -> Vec<String> {
+pub fn retime_and_repeat(track: &VideoTrack, shift: Timestamp, rate: Rational64) -> Vec<String> {
     let mut filters = vec![hold_last_frame(track.timing.last_frame_s)];
     filters.extend(retime(track, shift));
-    filters.push(format!("fps={REPEAT_FPS}"));
+    filters.push(format!("fps={rate}"));
     filters.push(format!("settb={}", track.timing.clock().0));
     filters
+}
+
+/// Keeps the first frame of each interval at this rate. It also keeps the frames at which the other
+/// renditions get a keyframe, if they do so every `keyframe_interval_s`.
+pub fn limit_rate(rate: Rational64, keyframe_interval_s: Option<f64>) -> String {
+    // The quarter of an interval allows for timestamps that are a little early.
+    let find_interval = |time: &str| format!("floor(({time}-start_t)*{rate}+0.25)");
+    let is_first = format!("gt({},{})", find_interval("t"), find_interval("prev_selected_t"));
+    match keyframe_interval_s {
+        Some(interval_s) => {
+            let is_due = format!("isnan(prev_selected_t)+gte(t,ld(0)+{interval_s})");
+            format!("select='if({is_due},1+0*st(0,t),{is_first})'")
+        }
+        None => format!("select='isnan(prev_selected_t)+{is_first}'"),
+    }
+}
+
+/// Drops up to this many frames in a row that repeat the previous one. All must have one size.
+pub fn drop_repeats(max_dropped: u32) -> Option<String> {
+    let limits =
+        format!("hi={MAX_BLOCK_DIFFERENCE}:lo={MAX_COMMON_DIFFERENCE}:frac={COMMON_SHARE}");
+    (max_dropped > 0).then(|| format!("mpdecimate=max={max_dropped}:{limits}"))
 }
 
 /// Keeps the frames whose timestamps are within `ticks`.

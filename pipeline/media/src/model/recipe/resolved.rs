@@ -2,6 +2,7 @@
 //! there, so a change to the recipe's file cannot affect a running job.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Not;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -91,6 +92,9 @@ pub enum Kind {
     },
     Hls {
         heights: Vec<u32>,
+        /// The recipe lists no heights, so those that no viewer gains from are left out.
+        #[serde(default, skip_serializing_if = "Not::not")]
+        is_fitted: bool,
         /// There is one entry for each codec, and H.264 comes first.
         videos: Vec<VideoSettings>,
         audio: Option<AudioSettings>,
@@ -203,14 +207,24 @@ pub struct VideoSettings {
     /// The encoder threads of an unchunked transcode. The recipe fixes their number, because the
     /// output bytes depend on it.
     pub threads: u32,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_fps: Option<u32>,
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub is_always_encoded: bool,
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub keeps_repeats: bool,
 }
 
 /// The settings with which each audio track is encoded as AAC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AudioSettings {
     pub bitrate_kbps: u32,
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub is_always_encoded: bool,
 }
 
 impl AudioSettings {
     pub(crate) const DEFAULT_KBPS: u32 = 128;
+    pub(crate) const DEFAULT: Self =
+        Self { bitrate_kbps: Self::DEFAULT_KBPS, is_always_encoded: false };
 }

@@ -28,6 +28,13 @@ impl<T> Setting<T> {
     }
 }
 
+impl Setting<bool> {
+    /// Returns whether the recipe has set it to this value.
+    pub fn is(&self, value: bool) -> bool {
+        self.get().is_some_and(|setting| setting.value == value)
+    }
+}
+
 impl<T: JsonSchema> JsonSchema for Setting<T> {
     fn inline_schema() -> bool {
         true

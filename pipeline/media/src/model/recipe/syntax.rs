@@ -63,7 +63,7 @@ impl OutputSettings for Transcode {
         let start_percent = self.start_percent.resolve("start_percent")?;
 
         // An excerpt is muted because its audio would start and end in the middle of a word.
-        let is_muted = seconds.is_some() || self.mute.get().is_some_and(|mute| mute.value);
+        let is_muted = seconds.is_some() || self.mute.is(true);
         let effect = self.effect.resolve("effect")?;
         Ok(Kind::Transcode {
             height: self.height.resolve("height")?,
@@ -79,7 +79,8 @@ impl OutputSettings for Transcode {
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Hls {
-    /// The heights of the renditions. The video is not upscaled, so a small source gets fewer.
+    /// The heights of the renditions. The video is not upscaled, so a small source gets fewer. Of
+    /// the default heights, those that no viewer would gain from are left out.
     #[schemars(with = "Vec<u32>", extend("default" = DEFAULT_LADDER))]
     #[schemars(length(min = 1, max = MAX_LADDER_RUNGS))]
     #[schemars(inner(range(min = MIN_HEIGHT, max = MAX_HEIGHT)))]
@@ -97,10 +98,11 @@ pub struct Hls {
 
 impl OutputSettings for Hls {
     fn resolve(&self) -> Result<Kind, Problem> {
-        let is_muted = self.mute.get().is_some_and(|mute| mute.value);
+        let is_muted = self.mute.is(true);
         let effect = self.effect.resolve("effect")?;
         Ok(Kind::Hls {
             heights: self.resolve_heights()?,
+            is_fitted: self.heights.get().is_none(),
             videos: resolve_videos(&self.video, effect, 2)?,
             audio: resolve_audio_unless_muted(&self.audio, is_muted)?,
         })
@@ -266,10 +268,18 @@ struct VideoEncoder {
     crf: Setting<u32>,
     /// The number of encoder threads for a video that is not split into chunks.
     threads: Number<1, 16, 2>,
+    /// A higher frame rate is divided by a whole number, so 30 turns 60 into 30, and 50 into 25.
+    max_fps: OptionalNumber<1, 240>,
+    /// Copies H.264 that every player takes, unless an encode would be clearly smaller.
+    #[schemars(extend("default" = true))]
+    copy: Setting<bool>,
+    /// Leaves out frames that repeat the previous one, which makes the frame rate variable.
+    #[schemars(extend("default" = true))]
+    drop_repeats: Setting<bool>,
 }
 
-/// The limits and defaults that depend on the codec. The defaults of both encoders give about the
-/// same SSIM on the sample clips.
+/// The limits and defaults that depend on the codec. On the sample clips, the defaults of AV1 give
+/// at least the VMAF of those of H.264.
 struct EncoderOptions {
     presets: &'static [&'static str],
     default_preset: &'static str,
@@ -286,7 +296,9 @@ const X264: EncoderOptions = EncoderOptions {
 
 const SVT_AV1: EncoderOptions = EncoderOptions {
     presets: &["4", "5", "6", "7", "8", "9", "10", "11", "12"],
-    default_preset: "7",
+    // With SVT-AV1 2.3 on four real clips, 8 took 40% more CPU time for a tenth fewer bytes, and 10
+    // took 40% less for an eighth more.
+    default_preset: "9",
     crfs: 1..=63,
     default_crf: 35,
 };
@@ -330,8 +342,16 @@ impl VideoEncoder {
             None => options.default_crf,
             Some(crf) => check_range("video.crf", crf, options.crfs)?,
         };
-        let threads = self.threads.resolve("video.threads")?;
-        Ok(VideoSettings { codec, effect, preset: preset.to_owned(), crf, threads })
+        Ok(VideoSettings {
+            codec,
+            effect,
+            preset: preset.to_owned(),
+            crf,
+            threads: self.threads.resolve("video.threads")?,
+            max_fps: self.max_fps.resolve("video.max_fps")?,
+            is_always_encoded: self.copy.is(false),
+            keeps_repeats: self.drop_repeats.is(false),
+        })
     }
 }
 
@@ -364,6 +384,9 @@ struct AudioEncoder {
     codec: Choice<AudioCodec>,
     /// The bitrate of each audio track, in kbit/s.
     bitrate_kbps: Number<32, 512, { AudioSettings::DEFAULT_KBPS }>,
+    /// Copies AAC that every player takes, unless it has clearly more than `bitrate_kbps`.
+    #[schemars(extend("default" = true))]
+    copy: Setting<bool>,
 }
 
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
@@ -377,7 +400,10 @@ fn resolve_audio(setting: &Setting<AudioEncoder>) -> Result<AudioSettings, Probl
     let defaults = AudioEncoder::default();
     let encoder = setting.get().map_or(&defaults, |encoder| &encoder.value);
     encoder.codec.resolve("audio.codec")?;
-    Ok(AudioSettings { bitrate_kbps: encoder.bitrate_kbps.resolve("audio.bitrate_kbps")? })
+    Ok(AudioSettings {
+        bitrate_kbps: encoder.bitrate_kbps.resolve("audio.bitrate_kbps")?,
+        is_always_encoded: encoder.copy.is(false),
+    })
 }
 
 fn resolve_audio_unless_muted(

@@ -110,8 +110,11 @@ fn missing_settings_get_their_defaults() {
         preset: "veryfast".into(),
         crf: 24,
         threads: 2,
+        max_fps: None,
+        is_always_encoded: false,
+        keeps_repeats: false,
     };
-    let audio = Some(AudioSettings { bitrate_kbps: 128 });
+    let audio = Some(AudioSettings { bitrate_kbps: 128, is_always_encoded: false });
     assert_eq!(
         recipe.outputs[0].kind,
         Kind::Transcode { height: None, excerpt: None, video, audio }

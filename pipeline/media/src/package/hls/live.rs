@@ -26,7 +26,7 @@ pub fn write_live_master(renditions: &Renditions, has_closed_captions: bool) -> 
         VariantStream {
             bandwidth: 1000 * u64::from(video.max_kbps.unwrap_or_default() + audio_kbps),
             // Players find the codec of copied video in its segments.
-            codecs: variant.codecs.filter(|_| !renditions.copies_video),
+            codecs: variant.codecs.filter(|_| !renditions.copies_video()),
             ..variant
         }
     });

@@ -64,11 +64,12 @@ pub fn write_master(presentation: &Presentation) -> File {
     }
 
     let mut variants = Vec::new();
-    for Variant { media, size, codec_name, .. } in &presentation.variants {
+    for Variant { media, size, codec_name, frame_rate, .. } in &presentation.variants {
+        let frame_rate = frame_rate.or(presentation.frame_rate);
         variants.push(VariantStream {
             bandwidth: media.peak_bitrate(target_duration) + audio_peak,
             average_bandwidth: Some(media.average_bitrate() + audio_average),
-            frame_rate: presentation.frame_rate.map(|rate| (to_f64(rate) * 1e3).round() / 1e3),
+            frame_rate: frame_rate.map(|rate| (to_f64(rate) * 1e3).round() / 1e3),
             subtitles: subtitle_group.first().map(|member| member.group_id.clone()),
             ..playlist::create_variant(name_playlist(&media.stem), *size, codec_name, &audio_group)
         });

@@ -106,7 +106,10 @@ pub fn format_plan(job: &Job, as_json: bool) -> Result<String, Failure> {
     if let Some(source) = &job.plan.spec.source {
         lines.push(format!("Source   {}", describe_source(source)));
     }
-    lines.extend(tracks.iter().map(|track| format!("Track    {track}")));
+    for track in &tracks {
+        lines.push(format!("Track    {track}"));
+        lines.extend(track.decisions.iter().map(|sentence| format!("         {sentence}")));
+    }
     lines.extend(warnings.iter().map(|warning| format!("Warning  {}", warning.message)));
     lines.extend(describe_renditions(&renditions));
     lines.push(format!("Outputs  {}", outputs.join(", ")));
@@ -148,10 +151,13 @@ fn describe_renditions(renditions: &Renditions) -> Vec<String> {
         let size = format_size(video.size);
         let codec = format!("{:?}", video.settings.codec).to_uppercase();
         let cap = video.max_kbps.map(|kbps| format!(", at most {kbps} kbit/s")).unwrap_or_default();
-        lines.push(format!("Video    {size} {codec}, CRF {}{cap}", video.settings.crf));
+        let quality = format!("CRF {}{cap}", video.settings.crf);
+        let quality = if video.is_copy { "copied" } else { &quality };
+        lines.push(format!("Video    {size} {codec}, {quality}"));
     }
     for audio in &renditions.audios {
-        lines.push(format!("Audio    AAC, {} kbit/s", audio.settings.bitrate_kbps));
+        let bitrate = format!("{} kbit/s", audio.settings.bitrate_kbps);
+        lines.push(format!("Audio    AAC, {}", if audio.is_copy { "copied" } else { &bitrate }));
     }
     lines
 }

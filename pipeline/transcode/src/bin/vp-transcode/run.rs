@@ -85,7 +85,11 @@ async fn plan(
         runner.add_watermark(png).await?;
     }
     // The settings decide how a file is probed and split, so they must be those of a cluster.
-    let job = runner.plan(video, recipe, edits_json, Settings::default()).await?;
+    let planned = runner.plan(video, recipe, edits_json, Settings::default()).await;
+    if planned.is_err() {
+        ffmpeg::check_ffprobe().await.map_err(|error| Error::Failed(error.to_string()))?;
+    }
+    let job = planned?;
     check_commands(&job)?;
     Ok(job)
 }

@@ -1,4 +1,4 @@
-//! Keeps AV1 renditions within their bitrate limits.
+//! Finds out whether a task must encode its video again, with other settings.
 //!
 //! x264 follows the timestamps, but SVT-AV1 assumes one frame rate, and takes its limit only as a
 //! goal. Where frames come faster than the file's average, it exceeds the limit by that factor. So
@@ -9,9 +9,9 @@ use crate::model::renditions::Renditions;
 use crate::model::source::Source;
 use crate::model::task::RenditionId;
 use crate::model::time::to_f64;
-use crate::package::report::{Report, Segment};
+use crate::package::report::{EncodedRendition, Report, Segment};
 
-/// The index of re-encodes is bounded, because noise can exceed a limit at any quality.
+/// The number of re-encodes is bounded, because noise can exceed a limit at any quality.
 pub const MAX_CORRECTIONS: usize = 2;
 /// A segment may have this multiple of the limit. x264's buffer of 1 s allows the same in 4 s.
 const TOLERANCE: f64 = 1.25;
@@ -27,8 +27,7 @@ pub fn lower_caps(
     report: &Report,
 ) -> Option<Renditions> {
     let timing = &source.video_track.as_ref()?.timing;
-    let assumed_rate = to_f64(timing.encoder_rate()).max(1.0);
-    let measure = |segment: &Segment| Usage {
+    let measure = |segment: &Segment, assumed_rate: f64| Usage {
         kilobits: (segment.bytes() - segment.header_bytes) as f64 * 8.0 / 1000.0,
         duration_s: timing.clock().seconds(segment.duration()),
         assumed_duration_s: segment.samples().count() as f64 / assumed_rate,
@@ -42,11 +41,38 @@ pub fn lower_caps(
             && let Some(limit_kbps) = planned.videos[index].max_kbps
             && let Some(cap_kbps) = video.max_kbps
         {
-            let usages = encoded.segments.iter().map(measure);
+            let assumed_rate = to_f64(video.encoder_rate(timing)).max(1.0);
+            let usages = encoded.segments.iter().map(|segment| measure(segment, assumed_rate));
             video.max_kbps = usages.map(|usage| usage.correct_cap(cap_kbps, limit_kbps)).min();
         }
     }
     (lowered != *used).then_some(lowered)
+}
+
+/// Returns the renditions for another encode, if frames were dropped from a rendition that should
+/// have the closed captions. Each of the `decoded_frames` carries a part of these.
+pub fn save_closed_captions(
+    used: &Renditions,
+    report: &Report,
+    decoded_frames: u64,
+) -> Option<Renditions> {
+    let lacks_frames = |encoded: &EncodedRendition| {
+        let RenditionId::Video(index) = encoded.rendition else { return false };
+        let video = &used.videos[index];
+        let frames = encoded.segments.iter().flat_map(Segment::samples).count() as u64;
+        (used.drops_repeats || video.frame_step > 1)
+            && video.excerpt.is_none()
+            && used.keeps_closed_captions(video)
+            && frames < decoded_frames
+    };
+    let needs_encode = report.has_closed_captions
+        && !used.saves_closed_captions
+        && report.encoded.iter().any(lacks_frames);
+    needs_encode.then(|| Renditions {
+        drops_repeats: false,
+        saves_closed_captions: true,
+        ..used.clone()
+    })
 }
 
 /// What the encoder has spent on one segment.
