@@ -24,7 +24,7 @@ from results import Figure
 
 DURATION_S = 24
 # The slow encoders get only this much of each clip.
-EXCERPT_S = 6
+EXCERPT_S = 5
 HEIGHTS = [1080, 720, 480, 360]
 VIEWERS_KBPS = [500, 1000, 2500, 6000, 20000]
 # Five frames a second exist in every rendition, even in one with half the frames.

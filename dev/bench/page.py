@@ -13,7 +13,7 @@ from pathlib import Path
 
 from chart import Sample, draw_chart
 from common import HERE
-from results import PUBLISHED, Ceiling, Figure, Results
+from results import FOOTAGE, FOOTAGE_BENCHMARKS, PUBLISHED, Ceiling, Figure, Results
 
 PAGE = HERE / "docs/reference/benchmarks.md"
 CHART = HERE / "docs/images/scaling.svg"
@@ -65,14 +65,22 @@ def render_benchmarks(results: Results, *names: str) -> str:
     return render_table(results.list_figures(*names))
 
 
+def describe_origin(subject: str, results: Results) -> str:
+    origin = f"commit `{results.commit}` and {results.date}"
+    return f"{subject} are from {origin}, on one computer with\n{results.computer}.\n"
+
+
 def render_files() -> dict[Path, str]:
     results = Results.load(PUBLISHED)
+    footage = Results.load(FOOTAGE)
 
     def render_block(block: re.Match[str]) -> str:
         beginning, names, end = block.groups()
         if names == "origin":
-            body = f"All figures are from commit `{results.commit}` and {results.date}, on one"
-            body += f" computer with\n{results.computer}.\n"
+            body = describe_origin("The figures from here on", results)
+        elif FOOTAGE_BENCHMARKS.issuperset(names.split()):
+            body = render_benchmarks(footage, *names.split())
+            body += "\n" + describe_origin("These figures", footage)
         else:
             body = render_benchmarks(results, *names.split())
         return f"{beginning}\n{body}\n{end}"

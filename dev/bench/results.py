@@ -12,6 +12,9 @@ from typing import Any, NamedTuple
 from common import CACHE, HERE
 
 PUBLISHED = HERE / "docs/reference/benchmarks.json"
+# These depend on no region, and on the clips that are at hand, so they are published by themselves.
+FOOTAGE = HERE / "docs/reference/footage.json"
+FOOTAGE_BENCHMARKS = {"ladders", "shaka", "copies", "av1"}
 UNFINISHED = CACHE / "results.json"
 CODE_PATHS = [".", ":!docs", ":!*.md"]
 # A commit that changes only other files does not make the results outdated.
@@ -73,6 +76,10 @@ class Results:
     def save(self, path: Path = UNFINISHED) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
         path.write_text(json.dumps(dataclasses.asdict(self), indent=1) + "\n")
+
+    def select(self, names: set[str]) -> Results:
+        benchmarks = {name: entries for name, entries in self.benchmarks.items() if name in names}
+        return dataclasses.replace(self, benchmarks=benchmarks)
 
     def list_figures(self, *names: str) -> list[Figure]:
         return [Figure(**entry) for name in names for entry in self.benchmarks[name]]

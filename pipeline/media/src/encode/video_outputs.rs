@@ -201,7 +201,7 @@ impl<'a> VideoOutputs<'a> {
         // Without chunks, SVT-AV1 places its keyframes by counting frames.
         let counts_frames =
             chunk.is_none() && videos.iter().any(|(_, video)| video.settings.codec == Codec::Av1);
-        let drop_repeats = timing::drop_repeats(track.timing.max_dropped_repeats(shared_steps[0]))
+        let drop_repeats = timing::drop_repeats(&track.timing, shared_steps[0])
             .filter(|_| self.renditions.drops_repeats && !counts_frames);
         let Base { filters: base_filters, mut size, matrix } =
             scaling::prepare_base(track, largest, !self.is_transformed, drop_repeats.as_deref());

@@ -324,7 +324,6 @@ impl<'a> Collector<'a> {
             }
 
             let excerpt_end = video.excerpt.as_ref().map(|excerpt| clock.ticks(excerpt.end));
-            let may_drop = self.renditions.drops_repeats || video.frame_step > 1;
             let held_end = segments::find_held_end(video, timing, &output.samples);
             let is_at_start = chunk_number == 0 && video.excerpt.is_none();
             let bounds = VideoBounds {
@@ -332,7 +331,7 @@ impl<'a> Collector<'a> {
                 end: match excerpt_end {
                     Some(end) if video.repeats_frames => Some(end),
                     Some(end) => next_pts.filter(|pts| *pts < end),
-                    None => next_pts.or(trim_end).or(held_end.filter(|_| may_drop)),
+                    None => next_pts.or(trim_end).or(held_end),
                 },
                 is_chunk: chunk.is_some(),
             };

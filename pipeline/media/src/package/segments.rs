@@ -140,16 +140,16 @@ pub struct VideoBounds {
     pub is_chunk: bool,
 }
 
-/// Returns the end of the video if the frames before it were dropped, as repeats or for a lower
-/// rate. A last frame that is missing for longer has another cause, and is not replaced.
+/// Returns the end of the video if the frames before it were dropped for a lower rate. A last frame
+/// that is missing for longer has another cause, and is not replaced.
 pub fn find_held_end(video: &VideoRendition, timing: &Timing, samples: &[Sample]) -> Option<i64> {
     let clock = timing.clock();
     let last_s = clock.seconds(samples.iter().map(Sample::pts).max()?);
     let missing_s = timing.end_s() - last_s - timing.last_frame_s;
 
-    let dropped_frames = timing.max_dropped_repeats(1) + video.frame_step;
-    let dropped_s = 0.5 / to_f64(timing.rate)..f64::from(dropped_frames) * timing.longest_frame_s;
-    (video.repeats_frames || dropped_s.contains(&missing_s)).then(|| clock.ticks(timing.end_s()))
+    let is_dropped = video.repeats_frames
+        || (0.0..f64::from(video.frame_step) * timing.longest_frame_s).contains(&missing_s);
+    (video.frame_step > 1 && is_dropped).then(|| clock.ticks(timing.end_s()))
 }
 
 /// An encoded frame with its final presentation time.

@@ -74,7 +74,7 @@ async fn av1_takes_tiny_frames_and_extreme_frame_rates() {
 
 #[tokio::test]
 #[ignore = "needs ffmpeg: run make e2e"]
-async fn slow_by_default_av1_has_the_quality_of_h264_and_is_a_quarter_smaller() {
+async fn slow_by_default_av1_has_the_quality_of_h264_and_is_a_sixth_smaller() {
     let fixture = Fixture::new();
     let sample = fixture.path("bikes.mp4");
     fs::copy(vp_testkit::components().join("samples/bikes.mp4"), &sample).unwrap();
@@ -93,7 +93,7 @@ async fn slow_by_default_av1_has_the_quality_of_h264_and_is_a_quarter_smaller() 
     let exponent = gain(av1.ssim) / gain(better.ssim);
     let equivalent_bytes = h264.bytes * (better.bytes / h264.bytes).powf(exponent);
     assert!(
-        av1.bytes < equivalent_bytes * 0.75,
+        av1.bytes < equivalent_bytes * 0.83,
         "{av1:?} against {equivalent_bytes}, from {h264:?}, {better:?}"
     );
 }

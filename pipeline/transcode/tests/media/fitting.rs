@@ -231,7 +231,7 @@ fn make_screen(fixture: &Fixture) -> PathBuf {
 async fn repeated_frames_are_left_out_but_no_change_is() {
     let fixture = Fixture::new();
     let clip = make_screen(&fixture);
-    let changes = (33..510).step_by(33).chain(241..=270);
+    let changes = (33..510).step_by(33).chain(241..=270).chain(507..510);
 
     let chunked = fixture.transcode_chunked(&clip, VIDEO).await;
     for outputs in [chunked, fixture.transcode_unchunked(&clip, VIDEO).await] {
@@ -273,10 +273,9 @@ async fn hdr_looks_as_if_every_pixel_were_tone_mapped() {
     for transfer in ["arib-std-b67", "smpte2084"] {
         // The noise is detail that a conversion at half the size would lose.
         let picture = "gradients=320x180:d=0.1:c0=0x101828:c1=0xc0a890:x0=0:y0=0:x1=319:y1=179";
-        let source = format!("-f lavfi -i {picture},format=yuv420p,noise=c0s=8");
-        let tags = format!("-color_trc {transfer} -color_primaries bt2020 -colorspace bt2020nc");
-        let clip =
-            fixture.make("hdr.mp4", &format!("{source} X264 -pix_fmt yuv420p10le -qp 0 {tags}"));
+        let tags = format!("setparams=color_trc={transfer}:color_primaries=bt2020:colorspace=9");
+        let source = format!("{picture},format=yuv420p,noise=c0s=8,format=yuv420p10le -vf {tags}");
+        let clip = fixture.make("hdr.mp4", &format!("-f lavfi -i {source} -c:v libx264 -qp 0"));
         let outputs = fixture.transcode_unchunked(&clip, output).await;
 
         let exactly = "zscale=t=linear:p=709:npl=203,format=gbrpf32le,tonemap=mobius:desat=0,\

@@ -225,6 +225,10 @@ async fn closed_captions_are_kept_in_h264_and_reported_for_av1_and_trims() {
     let result = fixture.transcode_unchunked(&clip, av1).await;
     assert_eq!(result.warning_codes(), [WarningCode::ClosedCaptionsLost]);
 
+    let slower = "{name: video.mp4, kind: transcode, video: {max_fps: 15}}";
+    let result = fixture.transcode_unchunked(&clip, slower).await;
+    assert_eq!(result.warning_codes(), [WarningCode::ClosedCaptionsLost]);
+
     fixture.edits = Some(r#"{"start_s": 2.5, "end_s": 5}"#.to_owned());
     let result = fixture.transcode_unchunked(&clip, VIDEO).await;
     assert_eq!(result.warning_codes(), [WarningCode::ClosedCaptionsLost]);

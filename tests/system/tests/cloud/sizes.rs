@@ -47,6 +47,15 @@ fn the_plan_asks_ec2_about_the_types_and_guesses_no_price() {
     let plan = operator.run("diff");
     assert_eq!(plan["largest"], json!({"instances": 8, "vcpus": 20, "dollars_per_month": null}));
     operator.refused("up", "no\n", "does not know the price of c5d.xlarge");
+
+    let config = operator.directory.join("config.yaml");
+    for (region, expected) in [("eu-west-1", "c7a.large"), ("sa-east-1", "c6i.large")] {
+        operator.configure("");
+        let text = std::fs::read_to_string(&config).unwrap();
+        std::fs::write(&config, text.replace("eu-west-1", region)).unwrap();
+        let changes = operator.run("diff")["changes"].to_string();
+        assert!(changes.contains(expected), "{changes}");
+    }
 }
 
 /// The emulator launches the last of several types, as if the others had no capacity.

@@ -5,7 +5,7 @@ use std::ops::Range;
 use num_rational::Rational64;
 
 use crate::model::function::Window;
-use crate::model::source::{Trim, VideoTrack};
+use crate::model::source::{Timing, Trim, VideoTrack};
 use crate::model::stills::Stills;
 use crate::model::task::VideoChunk;
 use crate::model::time::{ROUNDING_S, Timestamp, to_f64};
@@ -18,6 +18,8 @@ const MAX_BLOCK_DIFFERENCE: u32 = 128;
 const MAX_COMMON_DIFFERENCE: u32 = 48;
 /// "Many" is this share of the blocks of 16×16 pixels.
 const COMMON_SHARE: f64 = 0.1;
+/// With B-frames, the duration of the last frame is that of one up to two places before it.
+const KEPT_LAST_FRAMES: u32 = 5;
 
 /// Deinterlaces the frames that are marked as interlaced, and keeps the frame rate.
 pub fn deinterlace(track: &VideoTrack) -> Vec<String> {
@@ -73,11 +75,18 @@ pub fn limit_rate(rate: Rational64, keyframe_interval_s: Option<f64>) -> String 
     }
 }
 
-/// Drops up to this many frames in a row that repeat the previous one. All must have one size.
-pub fn drop_repeats(max_dropped: u32) -> Option<String> {
+/// Drops the frames that repeat the previous one, of every `step`th frame of the source. They must
+/// have one size, and a black margin that is cropped afterwards.
+pub fn drop_repeats(timing: &Timing, step: u32) -> Option<String> {
+    let max_dropped = timing.max_dropped_repeats(step);
     let limits =
         format!("hi={MAX_BLOCK_DIFFERENCE}:lo={MAX_COMMON_DIFFERENCE}:frac={COMMON_SHARE}");
-    (max_dropped > 0).then(|| format!("mpdecimate=max={max_dropped}:{limits}"))
+
+    // Many programs take the end of a video from its last frames, so a box that blinks in the
+    // margin keeps these.
+    let ending_s = timing.end_s() - f64::from(KEPT_LAST_FRAMES * step) * timing.longest_frame_s;
+    let blink = format!("drawbox=16:0:8:8:white:t=fill:enable='gte(t,{ending_s:.6})*mod(n,2)'");
+    (max_dropped > 0).then(|| format!("{blink},mpdecimate=max={max_dropped}:{limits}"))
 }
 
 /// Keeps the frames whose timestamps are within `ticks`.
