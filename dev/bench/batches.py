@@ -1,4 +1,4 @@
-"""Compares a batch of short clips that must be encoded with a loop that keeps two ffmpeg running."""
+"""Compares a batch of short clips with a loop that keeps two ffmpeg running."""
 
 import sys
 import tempfile
@@ -7,7 +7,7 @@ from pathlib import Path
 
 import inputs
 from common import timed
-from region import SMALL, Region, start
+from region import CLIP, SMALL, Region, start
 from results import Figure
 
 CLIPS = 30
@@ -28,12 +28,12 @@ def run_plain_ffmpeg() -> None:
             inputs.plain_ffmpeg(clip, Path(directory))
 
     with ThreadPoolExecutor(2) as pool:
-        list(pool.map(transcode, [inputs.find_raw_clip()] * PLAIN_CLIPS))
+        list(pool.map(transcode, [CLIP] * PLAIN_CLIPS))
 
 
 def measure() -> list[Figure]:
     with start(*SMALL) as region:
-        region.create_library(inputs.find_raw_clip(), "clips", CLIPS)
+        region.create_library(CLIP, "clips", CLIPS)
         before = timed(run_plain_ffmpeg)
         batch = timed(run_batch, region)
         after = timed(run_plain_ffmpeg)

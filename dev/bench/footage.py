@@ -124,7 +124,8 @@ class Ladder(NamedTuple):
     @staticmethod
     def measure(command: Command, directory: Path, pattern: str) -> Ladder:
         cpu_s = measure_cpu_s(command)
-        return Ladder(cpu_s, {path: sum(list_packet_sizes(path)) for path in directory.glob(pattern)})
+        sizes = {path: sum(list_packet_sizes(path)) for path in directory.glob(pattern)}
+        return Ladder(cpu_s, sizes)
 
     def watch(self, clip: Clip) -> list[float]:
         """Returns the VMAF of the largest rendition that each viewer can receive, or else 0."""
@@ -230,8 +231,8 @@ def measure_copies() -> list[Figure]:
     figures = []
     for clip in prepare_clips(DURATION_S):
         plan = json.loads(subprocess.check_output([*TRANSCODE, clip.path, "--dry-run", "--json"]))
-        decisions = [sentence for track in plan["tracks"] for sentence in track.get("decisions", [])]
-        if any("p is copied" in sentence for sentence in decisions):
+        decisions = [text for track in plan["tracks"] for text in track.get("decisions", [])]
+        if any("p is copied" in text for text in decisions):
             copy_s, encode_s = (run_web(clip, settings).cpu_s for settings in ("", "copy: false"))
             title = f"`web` copies `{clip.name}`: CPU time"
             figures.append(Figure(title, "s", copy_s, "`copy: false`", encode_s))

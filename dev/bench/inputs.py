@@ -30,11 +30,6 @@ def make_five_minutes(directory: Path) -> None:
     ffmpeg("-stream_loop -1 -i", once, "-c copy -t 300", directory / "source.mp4")
 
 
-def make_raw_clip(directory: Path) -> None:
-    """The sample at the high bitrate of a camera, so that it is not copied."""
-    ffmpeg("-i", CLIP, "-c:v libx264 -preset ultrafast -crf 14 -b:a 192k", directory / "clip.mp4")
-
-
 def make_hour(directory: Path) -> None:
     """1 GB of 1080p, which is too large for Kafka."""
     video = directory / "once.mp4"
@@ -85,10 +80,6 @@ def find_tiny_clip() -> Path:
 
 def find_tiny_hour(name: str) -> Path:
     return cached("tiny", key(), make_tiny) / name
-
-
-def find_raw_clip() -> Path:
-    return cached("raw-clip", key(), make_raw_clip) / "clip.mp4"
 
 
 def find_five_minutes() -> Path:

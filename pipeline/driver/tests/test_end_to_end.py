@@ -180,6 +180,12 @@ def test_the_workers_index_and_plan_a_large_transport_stream(
     assert not region.read_log(1, "falling back to an unchunked transcode")
     assert json.loads(region.read_object(keys.plan(job)))["duration_s"] == pytest.approx(60, abs=1)
 
+    # A worker also plans a small video whose trial decides that it is copied.
+    job, tasks = region.submit(f"{CLIPS}/bigbuckbunny.mp4", "small.mp4", "web")
+    assert not tasks["chunks"]
+    result = wait_until("the copy", lambda: region.read_final_result(job), 400)
+    assert "720p is copied" in result["tracks"][0]["decisions"][0]
+
 
 def test_a_corrupt_record_is_skipped_and_later_ones_are_read(region: Region) -> None:
     region.start_driver(1)
@@ -269,11 +275,9 @@ def replace_suspended_driver(region: Region, first_driver: Process) -> tuple[Pro
     Returns the new driver, a short job and the interrupted job.
     """
     with region.barrier.hold(after_tasks=5):
-        job, _ = region.submit(f"{CLIPS}/clip-90s.mp4", "b.mp4", "web")
-        wait_until("five tasks are done", lambda: count_done_tasks(region, 1, job) >= 5, 300)
+        job, tasks = region.submit(f"{CLIPS}/clip-90s.mp4", "b.mp4", "web")
+        wait_until("five chunks are done", lambda: count_done_tasks(region, 1, job) >= 5, 300)
         os.killpg(first_driver.pid, signal.SIGSTOP)
-    # The first of them was the trial, which has planned the chunks.
-    tasks = json.loads(region.read_object(keys.tasks(job)))
     assert 0.2 <= count_done_tasks(region, 1, job) / len(tasks["chunks"]) <= 0.6
 
     # A short clip arrives meanwhile: it does not wait behind the long one.

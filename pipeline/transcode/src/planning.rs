@@ -40,6 +40,8 @@ const MAX_INDEX_REQUESTS: u32 = 32;
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
     pub limits: Limits,
+    /// Without Kafka, the blocks of an upload need no hashes.
+    pub has_kafka: bool,
     /// Up to this size, the bytes of an upload travel through Kafka.
     pub kafka_bytes: u64,
     /// Up to this size, an upload without an index is downloaded to find its keyframes. It must
@@ -55,6 +57,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             limits: Limits::default(),
+            has_kafka: true,
             kafka_bytes: 256_000_000,
             scan_bytes: 256_000_000,
             index_part_bytes: 64_000_000,
@@ -127,7 +130,7 @@ impl Transcoder {
             block_sha256: Vec::new(),
         };
         // Kafka's traffic can cost as much as transcoding, so only uploads send their bytes.
-        let sends_bytes = submitted.input.upload().is_some();
+        let sends_bytes = settings.has_kafka && submitted.input.upload().is_some();
         let is_small = object.size <= settings.kafka_bytes;
         let probe = Box::pin(self.probe(&prober, &mut upload, settings, sends_bytes)).await?;
         let trial = probe.clone().and_then(|probe| TrialPlan::new(&recipe, probe));

@@ -58,10 +58,10 @@ fn configure_x264(timing: &Timing, video: &VideoRendition, scope: Scope, threads
     // ones are chosen for their speed alone.
     if video.settings.preset == "veryfast" {
         params += ":trellis=1";
-        // Not splitting predicted macroblocks saved a tenth of the CPU time on six real clips, for
+        // Fewer partitions in predicted frames saved an eighth of x264's time on real clips, for
         // about 2% more bytes. That pays for a ladder, most of whose variants are rarely watched.
         if max_kbps.is_some() {
-            params += ":partitions=i8x8,i4x4";
+            params += ":partitions=i8x8";
         }
     }
     if timing.is_constant {

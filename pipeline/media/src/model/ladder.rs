@@ -9,8 +9,9 @@ use crate::model::source::{Source, VideoTrack};
 use crate::model::time::to_f64;
 use crate::model::video_rendition::{MAX_ORDINARY_RATE, VideoRendition};
 
-/// A copy may have this multiple of an encode's bytes. Delivery soon costs more than encoding.
-const MAX_COPY_RATIO: f64 = 1.15;
+/// A copy may have this multiple of an encode's estimated bytes, which tend to be too low. Delivery
+/// soon costs more than encoding.
+const MAX_COPY_RATIO: f64 = 1.2;
 /// A ladder ends with the first variant that fits into this bandwidth together with its audio.
 const SLOWEST_VIEWER_KBPS: u32 = 500;
 /// A variant is left out if it has more than this share of the next larger one's pixels.

@@ -137,17 +137,16 @@ impl<'a> Collector<'a> {
             }
 
             let rendition = RenditionId::Audio(index);
-            let output;
-            let segments;
             if audio.is_copy {
                 let read = |slice: &mut dyn ReadAt| copies::read_audio(slice, track, &chunk.input);
-                output = self.read_copy(rendition, read)?;
-                segments = copies::cut_audio(track, &output.samples, &chunk.segments);
+                let output = self.read_copy(rendition, read)?;
+                let segments = copies::cut_audio(track, &output.samples, &chunk.segments);
+                self.add_segments(output, &segments, chunk.segments.start);
             } else {
-                output = self.read_output(rendition)?;
-                segments = segments::cut_audio_chunk(track, &output.samples, &chunk.segments)?;
+                let output = self.read_output(rendition)?;
+                let segments = segments::cut_audio_chunk(track, &output.samples, &chunk.segments)?;
+                self.add_segments(output, &segments, chunk.segments.start);
             }
-            self.add_segments(output, &segments, chunk.segments.start);
         }
 
         for (track_index, track) in self.source.subtitles.iter().enumerate() {

@@ -30,8 +30,8 @@ pub fn convert_exactly(source: &Colours, matrix: Matrix, to_full_range: bool) ->
 /// Works like [`convert_exactly`] in half the time, for the frames of a video with this size.
 ///
 /// The colours of 4:2:0 have half the width and height, so only such a frame is converted exactly.
-/// The full luma gets the curve that is right for grey, plus the error which that curve makes on the
-/// small frame. The result has labels, so a command can have only one.
+/// The full luma gets the curve that is right for grey, plus the error which that curve makes on
+/// the small frame. The result has labels, so a command can have only one.
 pub fn convert_quickly(source: &Colours, matrix: Matrix, size: Size) -> String {
     let half = format!("w={}:h={}", size.width / 2, size.height / 2);
     let full = format!("w={}:h={}", size.width, size.height);

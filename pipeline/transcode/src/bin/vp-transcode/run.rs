@@ -85,7 +85,8 @@ async fn plan(
         runner.add_watermark(png).await?;
     }
     // The settings decide how a file is probed and split, so they must be those of a cluster.
-    let planned = runner.plan(video, recipe, edits_json, Settings::default()).await;
+    let settings = Settings { has_kafka: false, ..Settings::default() };
+    let planned = runner.plan(video, recipe, edits_json, settings).await;
     if planned.is_err() {
         ffmpeg::check_ffprobe().await.map_err(|error| Error::Failed(error.to_string()))?;
     }
