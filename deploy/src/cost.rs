@@ -214,7 +214,7 @@ mod tests {
     fn the_cost_is_an_upper_limit_or_unknown() {
         for (text, workers, dollars) in [
             ("", Config::default().workers().min, Some(185.0)),
-            ("", 2, Some(359.0)),
+            ("", 2, Some(358.0)),
             ("groups: {coordinators: {type: t3a.micro}, core: {type: t3a.medium}}", 0, Some(174.0)),
             ("live: true", 0, Some(213.0)),
             ("groups: {workers: {type: [c6a.large, c6i.large], spot: true}}", 2, Some(333.0)),

@@ -64,7 +64,8 @@ mod tests {
         skip_entry(&mut old, 5);
         let refused =
             refuse_newer(&mut new, 5, version::LATEST + 1).and_then(|answer| answer.rejection);
-        assert_eq!(refused, Some(Rejection::VersionTooOld { needs: 1, current: 0 }));
+        let needs = version::LATEST + 1;
+        assert_eq!(refused, Some(Rejection::VersionTooOld { needs, current: 0 }));
         assert_eq!(old, new);
         assert_eq!(refuse_newer(&mut new, 6, version::LATEST), None);
         new.apply_version = version::LATEST + 1;

@@ -64,7 +64,7 @@ fn an_invalid_output_is_refused_with_file_line_and_what_is_allowed() {
             "{name: a.m3u8, kind: hls, video: [{}, {codec: av1}]}\n  \
              - {name: b.mp4, kind: transcode, video: {codec: av1, preset: 12}}",
             4,
-            "the same video.preset; use 7",
+            "the same video.preset; use 9",
         ),
         ("{name: a.vtt, kind: captions, language: German}", 3, "a code such as en or de"),
         ("{name: a.vtt, kind: captions}\n  - {name: b.vtt, kind: captions}", 4, "only one output"),
