@@ -62,13 +62,11 @@ mod tests {
         let mut old = ClusterState::default();
         let mut new = ClusterState::default();
         skip_entry(&mut old, 5);
-        let refused =
-            refuse_newer(&mut new, 5, version::LATEST + 1).and_then(|answer| answer.rejection);
-        let needs = version::LATEST + 1;
-        assert_eq!(refused, Some(Rejection::VersionTooOld { needs, current: 0 }));
+        let refused = refuse_newer(&mut new, 5, 1).and_then(|answer| answer.rejection);
+        assert_eq!(refused, Some(Rejection::VersionTooOld { needs: 1, current: 0 }));
         assert_eq!(old, new);
-        assert_eq!(refuse_newer(&mut new, 6, version::LATEST), None);
-        new.apply_version = version::LATEST + 1;
-        assert_eq!(refuse_newer(&mut new, 6, version::LATEST + 1), None);
+        assert_eq!(refuse_newer(&mut new, 6, 0), None);
+        new.apply_version = 1;
+        assert_eq!(refuse_newer(&mut new, 6, 1), None);
     }
 }
