@@ -12,6 +12,8 @@ use crate::model::video_rendition::VideoRendition;
 pub(super) const KEYFRAME_INTERVAL_S: f64 = 5.99;
 /// This is x264's default for the frames between keyframes.
 const X264_KEYINT: f64 = 250.0;
+/// The default preset of x264 is the only one whose settings vp changes.
+const TUNED_PRESET: &str = "veryfast";
 /// SVT-AV1's `mbr-overshoot-pct`. With version 2.3, grain takes 130 % of the cap at the default of
 /// 50, and 83 % at 0.
 const AV1_OVERSHOOT_PERCENT: u32 = 15;
@@ -40,11 +42,22 @@ pub(super) fn encode_video(
         Codec::H264 => configure_x264(timing, video, scope, threads),
         Codec::Av1 => configure_svt_av1(timing, video, scope, threads),
     };
-    args.extend(args!["-preset", settings.preset, "-crf", settings.crf, "-fps_mode", "vfr"]);
+    args.extend(args!["-preset", settings.preset, "-crf", choose_crf(video), "-fps_mode", "vfr"]);
     args.extend(set_time_base(timing));
     args.extend(args!["-video_track_timescale", timing.timescale()]);
     args.extend(write_fragmented_mp4(&video_file(index)));
     args
+}
+
+/// A coarser motion search saved a quarter of x264's time on seven real clips. With a longer
+/// lookahead, it needed 4% more bytes at equal VMAF, which pays only for a rarely watched variant.
+fn searches_coarsely(video: &VideoRendition) -> bool {
+    video.is_lower_variant && video.settings.preset == TUNED_PRESET
+}
+
+fn choose_crf(video: &VideoRendition) -> u32 {
+    // At an equal CRF, the coarse search and its lookahead would add a sixth to the bitrate.
+    video.settings.crf + u32::from(searches_coarsely(video))
 }
 
 fn configure_x264(timing: &Timing, video: &VideoRendition, scope: Scope, threads: u32) -> Args {
@@ -56,13 +69,16 @@ fn configure_x264(timing: &Timing, video: &VideoRendition, scope: Scope, threads
     // On seven real clips, trellis quantization saved 10 to 16% of the bytes at equal VMAF, for
     // little CPU time. Slower presets already have it, and `slow` at a higher level, while faster
     // ones are chosen for their speed alone.
-    if video.settings.preset == "veryfast" {
+    if video.settings.preset == TUNED_PRESET {
         params += ":trellis=1";
         // Fewer partitions in predicted frames saved an eighth of x264's time on real clips, for
         // about 2% more bytes. That pays for a ladder, most of whose variants are rarely watched.
         if max_kbps.is_some() {
             params += ":partitions=i8x8";
         }
+    }
+    if searches_coarsely(video) {
+        params += ":subme=1:rc-lookahead=20";
     }
     if timing.is_constant {
         params += ":force-cfr=1";

@@ -74,7 +74,8 @@ impl Fitter<'_> {
 
         let mut variants: Vec<VideoRendition> = Vec::new();
         for mut video in candidates {
-            if !variants.is_empty() {
+            video.is_lower_variant = !variants.is_empty();
+            if video.is_lower_variant {
                 self.divide_high_rate(track, &mut video);
             }
             let mut video = video.into_variant(track);

@@ -43,6 +43,8 @@ pub struct VideoRendition {
     pub is_rate_limited: bool,
     /// The bitrate cap. Only HLS variants have one, and their keyframes are aligned.
     pub max_kbps: Option<u32>,
+    /// The ladder has a larger variant, so only viewers with a slow connection get this one.
+    pub is_lower_variant: bool,
     /// The rendition has the packets of the source.
     pub is_copy: bool,
 }
@@ -72,6 +74,7 @@ impl VideoRendition {
             frame_step,
             is_rate_limited,
             max_kbps: None,
+            is_lower_variant: false,
             is_copy: false,
         }
     }
