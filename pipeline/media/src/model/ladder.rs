@@ -249,7 +249,7 @@ fn judge_copy(fitting: &Fitting, source_kbps: u32, encoded_kbps: u32) -> Result<
     }
     match &fitting.veto {
         Some(obstacle) => Err(obstacle.clone()),
-        None => Ok(format!("an encode would need {bitrates}")),
+        None => Ok(format!("an encode would not be clearly smaller, with {bitrates}")),
     }
 }
 

@@ -90,10 +90,10 @@ impl JobPlan {
             ChunkPlan::new(&source, &renditions, &index, opening).map_err(str::to_owned)
         });
         // Only chunks are copied, so that the unchunked task can take over if a copy is damaged.
-        if let Err(reason) = &chunks
+        if chunks.is_err()
             && let Some(fitting) = &mut source.fitting
         {
-            fitting.veto = Some(reason.clone());
+            fitting.veto = Some("one task transcodes the entire file".to_owned());
             renditions = Renditions::new(recipe, &source)?;
         }
         let unchunked_cost_s = Cost::estimate(&source, &renditions).total_s();
