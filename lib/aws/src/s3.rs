@@ -260,6 +260,26 @@ impl ObjectStore {
         }
     }
 
+    /// Reads the first `bytes` bytes of an object, or all of a shorter one. Returns `None` if it
+    /// does not exist. `bytes` must not be 0.
+    pub async fn find_prefix(
+        &self,
+        bucket: &str,
+        key: &str,
+        bytes: u64,
+    ) -> Result<Option<Bytes>, StoreError> {
+        let call = self.client.get_object().range(format!("bytes=0-{}", bytes.saturating_sub(1)));
+        match download(bucket, key, call).await {
+            Ok((body, _)) => Ok(Some(body)),
+            Err(StoreError::NotFound { .. }) => Ok(None),
+            // S3 refuses every range of an empty object.
+            Err(StoreError::Refused { reason, .. }) if reason.starts_with("InvalidRange") => {
+                Ok(Some(Bytes::new()))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
     /// Parses a JSON object; `None` if it does not exist.
     pub async fn read<T: DeserializeOwned>(
         &self,

@@ -9,6 +9,7 @@ mod first_starts;
 mod forgotten;
 mod image;
 mod lost_quorum;
+mod objects;
 mod servers;
 mod spark_worker;
 mod unreplicated;

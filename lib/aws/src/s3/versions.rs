@@ -1,4 +1,5 @@
-//! Lists, reads and deletes the versions of objects. Only operators have the rights for this.
+//! Lists, reads and deletes the versions of objects. Only operators have the rights for this,
+//! except that core nodes may erase the originals of broadcasts.
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -156,6 +157,24 @@ impl ObjectStore {
             self.delete_batch(bucket, batch.iter().map(identify).collect()).await?;
         }
         Ok(())
+    }
+
+    /// Deletes an object that was written once, and leaves neither a version nor a delete marker.
+    /// Succeeds if it does not exist.
+    pub async fn erase(&self, bucket: &str, key: &str) -> Result<(), StoreError> {
+        let head = self.client.head_object().bucket(bucket).key(key).send().await;
+        let version_id = match head.map_err(|error| classify(bucket, key, error)) {
+            // A bucket without versioning names no version, so its deletion is a plain one.
+            Ok(head) => head.version_id,
+            Err(StoreError::NotFound { .. }) => return Ok(()),
+            Err(error) => return Err(error),
+        };
+
+        let call = self.client.delete_object().bucket(bucket).key(key).set_version_id(version_id);
+        match call.send().await.map_err(|error| classify(bucket, key, error)) {
+            Ok(_) | Err(StoreError::NotFound { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Deletes every object whose key begins with `prefix` for good, with all its versions.
