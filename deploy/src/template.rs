@@ -113,18 +113,27 @@ mod tests {
             [
                 "status.json",
                 "history.json",
+                "web/usage/",
+                "web/notices/",
                 "open/",
                 "driver/",
                 "archive/",
                 "references/",
                 "batch-state/",
-                "work/"
+                "exports/",
+                "work/",
+                "originals/"
             ]
         );
     }
 
     #[test]
-    fn no_role_has_a_right_to_versions_or_to_the_settings_of_a_bucket() {
+    fn no_role_has_a_right_to_the_backup_or_to_the_settings_of_a_bucket() {
+        let erase_originals = serde_json::json!({
+            "Effect": "Allow",
+            "Action": "s3:DeleteObjectVersion",
+            "Resource": "${ResultsBucket.Arn}/originals/*",
+        });
         let harmless = [
             "s3:AbortMultipartUpload",
             "s3:DeleteObject",
@@ -136,6 +145,10 @@ mod tests {
         ];
         for (name, policy) in find_resources("AWS::IAM::RolePolicy") {
             for statement in policy["PolicyDocument"]["Statement"].as_array().unwrap() {
+                if name == "CorePolicy" && *statement == erase_originals {
+                    continue;
+                }
+
                 // A statement inside `!If` comes after the name of its condition.
                 let actions = &statement.get(1).unwrap_or(statement)["Action"];
                 for action in

@@ -1,8 +1,9 @@
 # An old copy overwrites nothing, because each segment of a broadcast is written under a condition
 # (docs/internals/live.md).
-summary: "live ingest: takes RTMP and SRT, and sends the bytes to Kafka"
+summary: "live ingest: takes RTMP and SRT, and writes their segments to S3"
 fencing: disposable
-needs: [s3, kafka]
+# It records without Kafka, and a move would disconnect its publishers.
+needs: [s3]
 spread: none
 resources: {memory_mib: 200}
 # The port of SRT is for UDP. systemd/usr/lib/vp/firewall repeats it.
@@ -22,7 +23,7 @@ environment:
   AWS_REGION: "{{ region }}"
   AWS_EC2_METADATA_SERVICE_ENDPOINT: "{{ aws.imds_endpoint }}"
 command: ["{{ image }}/bin/vp-live"]
-# It first stores what it has received, which may have to wait for a broker that moves as well.
+# It first stores what it has received, and S3 may be slow.
 stop: {signal: TERM, timeout_ms: 30000}
 # What it cannot receive in time is lost.
 nice: 0

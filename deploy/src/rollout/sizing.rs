@@ -122,8 +122,8 @@ pub fn choose_concurrency(
 
 /// Returns a warning if a broadcast may begin without a worker.
 pub fn check_live_workers(config: &Config) -> Option<String> {
-    let warning = "Viewers of a live stream see nothing until a worker has booted. \
-                   To keep one ready, set groups.workers.min to 1.";
+    let warning = "A live stream gets no encoded renditions and no rows until a worker has \
+                   booted. To keep one ready, set groups.workers.min to 1.";
     (config.live && config.workers().min == 0).then(|| warning.to_owned())
 }
 

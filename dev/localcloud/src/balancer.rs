@@ -12,6 +12,7 @@
 mod datagrams;
 mod probe;
 
+use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -23,6 +24,7 @@ use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderName, StatusCode, header};
 use axum::response::{Html, IntoResponse, Response};
 use futures::future::{join_all, try_join_all};
+use futures::stream::{self, StreamExt};
 use serde::{Deserialize, Serialize};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
@@ -36,8 +38,8 @@ use crate::instance_manager::launcher::Launcher;
 const CHECK: Duration = Duration::from_secs(1);
 /// How long a request is retried while no node accepts it.
 const RETRY: Duration = Duration::from_secs(4);
-/// This limits each pause in a response, and the wait for its headers. That wait includes sending
-/// an upload's part, or joining all parts.
+/// This limits each pause in a response of S3, and the wait for its headers. That wait includes
+/// sending an upload's part, or joining all parts. The web app has the template's idle timeout.
 const READ_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Requests to the web app are small: videos go to S3.
 const MAX_REQUEST: usize = 1024 * 1024;
@@ -230,12 +232,21 @@ impl Balancer {
             return (StatusCode::PAYLOAD_TOO_LARGE, "the web app accepts requests up to 1 MiB\n")
                 .into_response();
         };
+        let idle_timeout_s =
+            self.deployed.borrow().targets.first().map(|targets| targets.idle_timeout_s);
+        let idle_timeout = idle_timeout_s.map_or(READ_TIMEOUT, Duration::from_secs);
+
         let end = Instant::now() + RETRY;
         while Instant::now() < end {
             let ready = self.ready.borrow().clone();
             for node in ready {
-                match self.send(&node, &parts, body.clone().into()).await {
-                    Ok(answer) => return answer,
+                let sending = self.send(&node, &parts, body.clone().into());
+                let Ok(answer) = tokio::time::timeout(idle_timeout, sending).await else {
+                    return (StatusCode::GATEWAY_TIMEOUT, "the web app has not answered in time\n")
+                        .into_response();
+                };
+                match answer {
+                    Ok(answer) => return answer.map(|body| limit_pauses(body, idle_timeout)),
                     // The request was not sent, or it changes no data: try the next node.
                     Err(error) if error.is_connect() || parts.method.is_safe() => {
                         tracing::info!(node, %error, "retrying a request on the next node");
@@ -271,6 +282,15 @@ impl Balancer {
         *response.body_mut() = Body::from_stream(answer.bytes_stream());
         Ok(response)
     }
+}
+
+/// Returns a body that fails, and so ends its connection, when it has been silent for `limit`.
+fn limit_pauses(body: Body, limit: Duration) -> Body {
+    Body::from_stream(stream::try_unfold(body.into_data_stream(), move |mut chunks| async move {
+        let next = tokio::time::timeout(limit, chunks.next()).await?;
+        let chunk = next.transpose().map_err(io::Error::other)?;
+        Ok::<_, io::Error>(chunk.map(|chunk| (chunk, chunks)))
+    }))
 }
 
 fn unavailable(what: &str, error: &reqwest::Error) -> Response {
@@ -317,6 +337,38 @@ mod tests {
         running.send_replace(Vec::new());
         let read = tokio::time::timeout(Duration::from_secs(60), client.read_u8()).await;
         assert!(read.expect("the connection ends").is_err());
+    }
+
+    #[tokio::test]
+    async fn a_response_is_given_up_only_after_a_pause_of_the_idle_timeout() {
+        // These events together last longer than the timeout.
+        let send_events = || async {
+            let events = stream::iter(0..12).then(|_| async {
+                tokio::time::sleep(Duration::from_millis(200)).await;
+                Ok::<_, io::Error>(".")
+            });
+            Body::from_stream(events.chain(stream::pending()))
+        };
+        let app = axum::Router::new()
+            .route("/silent", axum::routing::get(std::future::pending::<()>))
+            .route("/events", axum::routing::get(send_events));
+        let node = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (_found, ready) =
+            watch::channel(vec![format!("http://{}", node.local_addr().unwrap())]);
+        tokio::spawn(async move { axum::serve(node, app).await });
+
+        let targets = vec![Targets { idle_timeout_s: 2, ..Targets::default() }];
+        let (_latest, deployed) = watch::channel(Deployed { targets, ..Deployed::default() });
+        let balancer = Balancer::new(Config::default(), deployed, ready).unwrap();
+        let get = |path: &str| Request::builder().uri(path).body(Body::empty()).unwrap();
+        assert_eq!(balancer.to_page(get("/silent")).await.status(), 504);
+
+        let mut chunks = balancer.to_page(get("/events")).await.into_body().into_data_stream();
+        let mut received_bytes = 0;
+        while let Ok(chunk) = chunks.next().await.expect("the body fails before its end") {
+            received_bytes += chunk.len();
+        }
+        assert_eq!(received_bytes, 12);
     }
 
     #[tokio::test]

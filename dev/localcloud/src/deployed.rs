@@ -81,6 +81,8 @@ pub struct Targets {
     pub health_path: String,
     /// The CIDR blocks to which the load balancer's security group opens its listener.
     pub clients: Vec<String>,
+    /// The load balancer gives up a response that is silent for so long.
+    pub idle_timeout_s: u64,
 }
 
 impl Targets {

@@ -13,6 +13,7 @@ from .stack import Stack
 # The variables with the keys of a role.
 KeysOf = Callable[[Resource], dict[str, str]]
 DEFAULT_DISK = {"Size": 512}
+DEFAULT_IDLE_TIMEOUT_S = 60
 
 
 def write(path: pathlib.Path, stacks: Iterable[Stack], keys_of: KeysOf | None) -> None:
@@ -74,18 +75,33 @@ def _targets(stack):
             "port": target.properties["Port"],
             "health_path": target.properties["HealthCheckPath"],
             "clients": list(_clients(stack, target)),
+            "idle_timeout_s": _idle_timeout_s(stack, target),
         }
+
+
+def _listeners(stack, target):
+    """Yields each listener of the target group with its load balancer."""
+    balancers = stack.find_by_id("AWS::ElasticLoadBalancingV2::LoadBalancer")
+    actions = [{"Type": "forward", "TargetGroupArn": target.id}]
+    for listener in stack.find("AWS::ElasticLoadBalancingV2::Listener", DefaultActions=actions):
+        yield listener, balancers[listener.properties["LoadBalancerArn"]]
 
 
 def _clients(stack, target):
     """Yields the networks that can reach a listener of the target group."""
-    balancers = stack.find_by_id("AWS::ElasticLoadBalancingV2::LoadBalancer")
-    actions = [{"Type": "forward", "TargetGroupArn": target.id}]
-    for listener in stack.find("AWS::ElasticLoadBalancingV2::Listener", DefaultActions=actions):
-        (group,) = balancers[listener.properties["LoadBalancerArn"]].properties["SecurityGroups"]
+    for listener, balancer in _listeners(stack, target):
+        (group,) = balancer.properties["SecurityGroups"]
         for rule in stack.list_ingress(group):
             if rule["FromPort"] <= listener.properties["Port"] <= rule["ToPort"]:
                 yield rule["CidrIp"]
+
+
+def _idle_timeout_s(stack, target):
+    for _, balancer in _listeners(stack, target):
+        for attribute in balancer.properties.get("LoadBalancerAttributes", []):
+            if attribute["Key"] == "idle_timeout.timeout_seconds":
+                return int(attribute["Value"])
+    return DEFAULT_IDLE_TIMEOUT_S
 
 
 def _abort_after_s(bucket):

@@ -178,6 +178,13 @@ def test_with_a_certificate_publishers_are_sent_to_the_live_domain(stack):
     assert stack.outputs()["LiveBalancerHost"] != "live.example.org"
 
 
+def test_the_load_balancer_gets_the_idle_timeout_of_the_template(stack, region):
+    template = TEMPLATE.replace('timeout_seconds, Value: "60"', 'timeout_seconds, Value: "7"')
+    assert stack.update(template) == "UPDATE_COMPLETE"
+    targets = json.loads((region.state / "deployed.json").read_text())["targets"]
+    assert targets[-1]["idle_timeout_s"] == 7
+
+
 def test_events_that_overlap_are_refused(stack):
     first = TEMPLATE[TEMPLATE.index("            - Event: s3:") : TEMPLATE.index("jobs/}]}}\n")]
     status = stack.update(TEMPLATE.replace(first, f"{first}jobs/a}}]}}}}\n{first}"))

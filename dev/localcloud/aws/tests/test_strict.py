@@ -124,6 +124,21 @@ def test_a_worker_reaches_neither_accounts_nor_ec2_nor_the_sealing_key(cluster):
     assert report["calls"]["WorkersRole"]["s3:PutObject"] == 1
 
 
+def test_a_worker_only_reads_originals_and_a_core_node_erases_no_other_version(cluster):
+    core, worker = cluster.client("core-1", "s3"), cluster.client("workers", "s3")
+    original = {"Bucket": cluster.bucket("results"), "Key": "originals/job/000000000"}
+    version = core.put_object(**original, Body=b"faces")["VersionId"]
+    assert worker.get_object(**original)["Body"].read() == b"faces"
+    with pytest.raises(ClientError, match="AccessDenied"):
+        worker.put_object(**original, Body=b"forged")
+    core.delete_object(**original, VersionId=version)
+
+    segment = original | {"Key": "archive/job/segments/000000000"}
+    version = worker.put_object(**segment, Body=b"blurred")["VersionId"]
+    with pytest.raises(ClientError, match="AccessDenied"):
+        core.delete_object(**segment, VersionId=version)
+
+
 def test_a_coordinator_changes_only_what_has_the_tag_of_its_cluster(cluster):
     ec2, core = cluster.client("coordinator-1", "ec2"), cluster.member("core-1")
 
