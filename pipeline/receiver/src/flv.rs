@@ -18,9 +18,8 @@ const TAG_HEADER_BYTES: u32 = 11;
 const MAX_HELD_BYTES: usize = 16 << 20;
 
 const CODEC_AAC: u8 = 10;
-const CODEC_MP3: u8 = 2;
-/// MP4 cannot hold these: PCM, ADPCM, Nellymoser, G.711 and Speex.
-const CODECS_TO_ENCODE: [u8; 9] = [0, 1, 3, 4, 5, 6, 7, 8, 11];
+/// The recorder turns these into AAC: PCM, ADPCM, MP3, Nellymoser, G.711 and Speex.
+const CODECS_TO_ENCODE: [u8; 10] = [0, 1, 2, 3, 4, 5, 6, 7, 8, 11];
 
 /// A packet of this type holds the configuration of its codec.
 const SEQUENCE_HEADER: u8 = 0;
@@ -53,7 +52,7 @@ impl Content {
             (VIDEO, [_, _, ..]) => bail!("Its video codec is not supported. {CODEC_ADVICE}"),
             (AUDIO, &[format, packet_type, ..]) => match format >> 4 {
                 CODEC_AAC if packet_type == SEQUENCE_HEADER => Self::SequenceHeader,
-                codec @ (CODEC_AAC | CODEC_MP3) => Self::Audio { codec },
+                CODEC_AAC => Self::Audio { codec: CODEC_AAC },
                 codec if CODECS_TO_ENCODE.contains(&codec) => Self::Audio { codec },
                 _ => bail!("Its audio codec is not supported. {CODEC_ADVICE}"),
             },
@@ -83,8 +82,9 @@ impl Default for File {
     }
 }
 
-/// Begins a new file whenever a sequence header or the audio codec changes, because ffmpeg would
-/// keep the first one when it copies the packets.
+/// Begins a new file whenever a codec or its sequence header changes, because ffmpeg would keep the
+/// first one when it copies the packets. That interrupts the audio, so new parameter sets of H.264
+/// and HEVC travel with the next frame instead.
 #[derive(Default)]
 pub struct FlvWriter {
     access_units: AccessUnits,
@@ -130,14 +130,20 @@ impl FlvWriter {
 
     fn write_sequence_header(&mut self, header: &Message) -> Vec<Report> {
         let previous = self.sequence_headers.get(&header.kind);
-        let is_changed = previous.is_some_and(|previous| previous.body != header.body);
+        let replaced = previous.filter(|previous| previous.body != header.body);
+        let is_changed = replaced.is_some();
+        let is_in_band = replaced.is_some_and(|replaced| {
+            header.kind == VIDEO && self.access_units.change_header(replaced, header)
+        });
         let adds_track = previous.is_none() && matches!(self.file, File::Open { .. });
 
         let mut reports = Vec::new();
         if is_changed {
             // The frames that are held back need the old header.
             reports = self.open_file();
-            self.file = File::default();
+            if !is_in_band {
+                self.file = File::default();
+            }
         } else if adds_track {
             reports.push(Report::Media(encode_tag(header, header.timestamp_ms)));
         }
@@ -223,7 +229,11 @@ mod tests {
     use crate::rtmp::split_tags;
 
     /// Each message is named by a letter, followed by its timestamp in milliseconds.
-    const MESSAGES: [(char, u8, &[u8]); 10] = [
+    const MESSAGES: [(char, u8, &[u8]); 13] = [
+        ('A', VIDEO, b"\x17\0\0\0\0\x01abc\xff\xe1\0\x02\x67A\0"),
+        ('B', VIDEO, b"\x17\0\0\0\0\x01abc\xff\xe1\0\x02\x67B\0"),
+        // This is K with the parameter set of B.
+        ('L', VIDEO, b"\x17\x01\0\0\0\0\0\0\x02\x67B\0\0\0\x01\x65"),
         ('H', VIDEO, b"\x17\0first"),
         ('J', VIDEO, b"\x90hvc1"),
         ('K', VIDEO, b"\x17\x01\0\0\0\0\0\0\x01\x65"),
@@ -279,8 +289,16 @@ mod tests {
             (
                 "late MP3",
                 "H0 K0 P3000 m3005 P3040 K4000 m4005",
-                "Copy: H0 K0 P3000 P3040 Copy: H4000 K4000 m4005",
+                "Copy: H0 K0 P3000 P3040 Encode: H4000 K4000 m4005",
             ),
+            ("new parameter sets", "A0 h0 K0 a5 B40 K40 a45 P80", "Copy: h0 A0 K0 a5 L40 a45 P80"),
+            ("the same after a held frame", "A0 K0 B40 K40", "Copy: A0 K0 L40"),
+            (
+                "the same before a new file",
+                "A0 K0 B40 K40 m45 K80 m85",
+                "Copy: A0 K0 L40 Encode: B80 K80 m85",
+            ),
+            ("a damaged header", "A0 K0 H40 K40", "Copy: A0 K0 Copy: H40 K40"),
             ("another video codec", "H0 K0 J40 K40", "Copy: H0 K0 Copy: J40 K40"),
         ] {
             assert_eq!(convert(sent).unwrap(), expected, "{case}");

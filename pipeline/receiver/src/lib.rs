@@ -6,3 +6,4 @@ mod access_units;
 pub mod flv;
 pub mod report;
 pub mod rtmp;
+pub mod ts;

@@ -16,7 +16,15 @@ pub fn send(report: &Report) -> io::Result<()> {
     open()?.write_all(&report.encode())
 }
 
-pub fn send_media(bytes: &[u8]) -> io::Result<()> {
+/// Sends reports whose media can have any length.
+pub fn pass_on(reports: Vec<Report>) -> io::Result<()> {
+    reports.iter().try_for_each(|report| match report {
+        Report::Media(bytes) => send_media(bytes),
+        report => send(report),
+    })
+}
+
+fn send_media(bytes: &[u8]) -> io::Result<()> {
     bytes.chunks(MAX_BODY_BYTES).try_for_each(|part| send(&Report::Media(part.to_vec())))
 }
 

@@ -6,10 +6,9 @@ use std::os::fd::AsFd;
 use std::process;
 
 use vp_receiver::flv::FlvWriter;
-use vp_receiver::report::Report;
 use vp_receiver::rtmp::{Event, Session};
 
-use crate::parent;
+use crate::parent::{self, pass_on};
 
 /// Returns when the publisher has ended its stream, or has closed the connection.
 pub fn receive() -> anyhow::Result<()> {
@@ -36,11 +35,4 @@ pub fn receive() -> anyhow::Result<()> {
         }
     }
     Ok(pass_on(writer.finish()?)?)
-}
-
-fn pass_on(reports: Vec<Report>) -> io::Result<()> {
-    reports.iter().try_for_each(|report| match report {
-        Report::Media(bytes) => parent::send_media(bytes),
-        report => parent::send(report),
-    })
 }

@@ -1,15 +1,15 @@
 //! Receives SRT, and passes its payload on. The UDP socket is connected to one publisher, so no
 //! other address can reach this process.
 
-use std::io;
 use std::os::fd::AsRawFd;
 use std::sync::OnceLock;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
+use std::{io, mem};
 
 use anyhow::ensure;
-use vp_media::live::AudioMode;
 use vp_receiver::report::{MAX_BODY_BYTES, Report};
+use vp_receiver::ts::TsWriter;
 
 use crate::libsrt::{Received, Socket};
 use crate::parent;
@@ -50,6 +50,7 @@ pub fn receive() -> anyhow::Result<()> {
 
     let mut last_sequence = None;
     let mut has_begun = false;
+    let mut writer = TsWriter::default();
     let mut payload = Vec::new();
     loop {
         let received = connection.receive(&mut payload);
@@ -60,21 +61,18 @@ pub fn receive() -> anyhow::Result<()> {
             }
         }
 
-        // ffmpeg would take a connection without payload for a damaged stream.
         if !has_begun && !payload.is_empty() {
             // Until now the publisher may have lacked the last response of the handshake, which
             // only the listener repeats.
             listener.close();
-            parent::send(&Report::NewFile(AudioMode::Copy))?;
             has_begun = true;
         }
-        parent::send_media(&payload)?;
-        payload.clear();
+        parent::pass_on(writer.write(mem::take(&mut payload)))?;
 
         match received {
             Received::Packet { .. } => {}
             Received::Nothing => sleep(POLL_INTERVAL),
-            Received::End => return Ok(()),
+            Received::End => return Ok(parent::pass_on(writer.finish())?),
         }
     }
 }
