@@ -1,8 +1,9 @@
 """Checks what streams cost in S3 requests and CPU time, and that nothing grows with age."""
 
 import contextlib
+import json
+import math
 import os
-import re
 import statistics
 import subprocess
 import sys
@@ -11,20 +12,23 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+import billing
 import inputs
 import live
 import soak
-from common import SAMPLES, cached, digest, minutes, note, row, table, until
+import viewers
+from common import SAMPLES, Limit, cached, check_limits, digest, minutes, note, row, table, until
 from region import ROWS_FILE, Region, start
 
-# The first parts are not deleted yet, and the JVMs still compile.
-WARM_UP_S = 60
+# The first part is deleted about 80 s after the start, and then one each minute.
+KEEP_S = 15
+WARM_UP_S = 40
+# Two parts are written and deleted in this time.
 MEASURED_S = 120
+# This is enough for what does not depend on the parts.
+SHORT_S = 30
 RECORDED_CAMERAS = 8
-# A line of the S3 server's log. A listing is a GET of a bucket, without a key.
-WRITE_OR_LISTING = re.compile(r"\| (PUT|POST) \||\| GET \| /[^/ ]+/? \|")
-# The cluster writes these without any stream too, and only the emulator lists a job's result.
-UNRELATED = re.compile(r"/status\.json|/history\.json|/logs/|prefix=\S*result\.json")
+VIEWERS = 10
 # The emulator's services, and the Lambdas that it runs, are no part of a cluster.
 INSTANCE_VARIABLE = b"VP_INSTANCE_ROOT="
 
@@ -34,12 +38,6 @@ SOAK_PART_S = 6
 SOAK_KEEP_S = 120
 SOAK_PERIODS = 6
 SAMPLE_EVERY_S = 10
-
-
-class Limit(NamedTuple):
-    title: str
-    value: float
-    most: float
 
 
 class Sample(NamedTuple):
@@ -61,19 +59,27 @@ def find_camera_clip() -> Path:
     return cached("camera", digest(Path(__file__), inputs.key()), make_clip) / "clip.mp4"
 
 
-def add_recipes(region: Region) -> None:
-    region.add_rows_recipe("light", live.LIGHT_FUNCTION)
+def add_camera_recipe(region: Region) -> None:
     video = {"name": "hls.m3u8", "kind": "hls"}
-    rows = {"name": ROWS_FILE, "kind": "rows", "function": "light"}
     region.add_recipe("recorded", {"live_video": "copy", "outputs": [video]})
+
+
+def add_analysis_recipe(region: Region) -> None:
+    region.add_rows_recipe("light", live.LIGHT_FUNCTION)
+    rows = {"name": ROWS_FILE, "kind": "rows", "function": "light"}
     region.add_recipe("analysed", {"live_video": "copy", "outputs": [rows]})
+
+
+def list_open_jobs(region: Region) -> set[str]:
+    return {marker.name for marker in region.results.glob("open/*")}
 
 
 @contextlib.contextmanager
 def publish(region: Region, clip: Path, recipes: list[str], keep_s: int) -> Iterator[None]:
     """Sends the clip in a loop to one stream for each recipe. Exits if a publisher ends."""
     with contextlib.ExitStack() as stack:
-        stack.callback(until, "all jobs end", lambda: not any(region.results.glob("open/*")), 300)
+        other_jobs = list_open_jobs(region)
+        stack.callback(until, "their jobs end", lambda: list_open_jobs(region) <= other_jobs, 300)
         publishers = []
         for recipe in recipes:
             options = ["--recipe", recipe, "--keep", f"{keep_s}s"]
@@ -88,12 +94,6 @@ def publish(region: Region, clip: Path, recipes: list[str], keep_s: int) -> Iter
         yield
         if any(publisher.poll() is not None for publisher in publishers):
             sys.exit("bench: a broadcast has ended early; see build/bench/logs/")
-
-
-def count_requests(region: Region) -> int:
-    """Counts the writes and listings so far, which cost twelve times as much as reads."""
-    lines = (region.state / "logs/s3.log").read_text().splitlines()
-    return sum(bool(WRITE_OR_LISTING.search(line)) for line in lines if not UNRELATED.search(line))
 
 
 def list_processes(region: Region, variable: bytes) -> Iterator[Path]:
@@ -115,66 +115,130 @@ def count_cpu_s(region: Region) -> float:
 
 
 class Use(NamedTuple):
-    requests_per_minute: float
+    requests: billing.Requests
+    duration_s: float
     cores: float
 
+    @property
+    def writes_and_listings_per_minute(self) -> float:
+        return 60 * self.requests.writes_and_listings.total() / self.duration_s
 
-def measure_use(region: Region) -> Use:
-    time.sleep(WARM_UP_S)
-    requests = count_requests(region)
+    @property
+    def reads_per_minute(self) -> float:
+        return 60 * self.requests.reads / self.duration_s
+
+
+def measure_use(region: Region, duration_s: float) -> Use:
+    requests = billing.count_requests(region)
     cpu_s = count_cpu_s(region)
 
-    time.sleep(MEASURED_S)
-    new_requests = count_requests(region) - requests
-    return Use(60 * new_requests / MEASURED_S, (count_cpu_s(region) - cpu_s) / MEASURED_S)
+    time.sleep(duration_s)
+    cores = (count_cpu_s(region) - cpu_s) / duration_s
+    return Use(billing.count_requests(region).since(requests), duration_s, cores)
 
 
-def measure_streams(region: Region, clip: Path, recipes: list[str]) -> Use:
-    with publish(region, clip, recipes, keep_s=WARM_UP_S):
-        use = measure_use(region)
-        jobs = [marker.name for marker in region.results.glob("open/*")]
-        for job in jobs:
-            archived_s = region.record(job, "result")["archive"]["video"]["time_s"]
-            if archived_s < MEASURED_S - 1:
-                sys.exit(f"bench: job {job} has archived only {archived_s:.0f} s")
-    note(f"{recipes}: {use}")
+def measure_stream(region: Region) -> Use:
+    """Measures the only stream, which has just begun. Exits if it is not archived."""
+    time.sleep(WARM_UP_S)
+    use = measure_use(region, MEASURED_S)
+    note(f"one stream: {use}")
 
-    def have_expired() -> bool:
-        return not any(any(region.results.glob(f"jobs/{job}/*")) for job in jobs)
-
-    # The requests that delete these broadcasts would count towards the next measurement.
-    until("the broadcasts expire", have_expired, 300)
+    # The parts themselves may have expired.
+    kinds = use.requests.writes_and_listings
+    if not any(kind.startswith("PUT archive/N/parts/video/") for kind in kinds):
+        sys.exit("bench: no part of the stream was archived; see build/bench/logs/")
     return use
 
 
-def check_costs() -> bool:
-    """Returns whether all figures are within their limits. The CPU includes the idle cluster's."""
-    small_clip = soak.find_clip()
-    camera_clip = find_camera_clip()
+def measure_stored_bytes_per_s(region: Region, job: str) -> float:
+    segments = until("a segment is stored", lambda: region.list_segments(job), 60)
+    content = segments[-1].read_bytes()
+    return len(content) / json.loads(content.partition(b"\n")[0])["duration_s"]
+
+
+def count_added_per_minute(alone: Use, watched: Use) -> float:
+    """Counts the writes and listings that exceed what the stream makes without viewers."""
+    added = 0
+    for kind, count in watched.requests.writes_and_listings.items():
+        usual = alone.requests.writes_and_listings[kind] * watched.duration_s / alone.duration_s
+        # A periodic request falls into an interval once more or less, depending on its phase.
+        allowed = math.ceil(usual) + 1 if usual else 0
+        if count > allowed:
+            note(f"with viewers, there are {count} instead of {usual:.1f} times {kind}")
+            added += count - round(usual)
+    return 60 * added / watched.duration_s
+
+
+def check_camera() -> bool:
+    """Returns whether a recorded camera's price, requests and CPU time are within their limits."""
+    clip = find_camera_clip()
     with start(*live.OPTIONS) as region:
         region.set_limits(streams=RECORDED_CAMERAS)
+        add_camera_recipe(region)
+        client = viewers.Client(region)
+
+        with publish(region, clip, ["recorded"], KEEP_S):
+            alone = measure_stream(region)
+            [job] = list_open_jobs(region)
+            stored_bytes_per_s = measure_stored_bytes_per_s(region, job)
+
+            subjects = [f"jobs/{job}", f"streams/{region.record(job, 'submitted')['stream']}"]
+            with viewers.watch(client, VIEWERS // 2 * subjects):
+                watched = measure_use(region, SHORT_S)
+            note(f"with viewers: {watched}")
+
+            with publish(region, clip, (RECORDED_CAMERAS - 1) * ["recorded"], KEEP_S):
+                time.sleep(SHORT_S / 2)
+                all_cameras = measure_use(region, 2 * SHORT_S)
+                recorded = [job for job in list_open_jobs(region) if region.list_segments(job)]
+                if len(recorded) < RECORDED_CAMERAS:
+                    sys.exit(f"bench: only {len(recorded)} cameras are recorded")
+
+        # This comes last, because JVMs that still compile would make the cameras look cheap.
+        until("the broadcasts expire", lambda: not any(region.results.glob("jobs/*/*")), 300)
+        idle = measure_use(region, SHORT_S)
+        note(f"idle: {idle}")
+
+    cores = all_cameras.cores - idle.cores
+    writes = alone.writes_and_listings_per_minute - idle.writes_and_listings_per_minute
+    sent_bytes_per_s = clip.stat().st_size / inputs.measure_duration_s(clip)
+    camera = billing.Camera(
+        writes_and_listings_per_minute=writes,
+        reads_per_minute=max(0, alone.reads_per_minute - idle.reads_per_minute),
+        sent_bytes_per_s=sent_bytes_per_s,
+        # The clip reaches its bitrate with filler data, which vp may drop but a camera lacks.
+        stored_bytes_per_s=max(stored_bytes_per_s, sent_bytes_per_s),
+        cores=cores / RECORDED_CAMERAS,
+    )
+    note(str(camera))
+    dollars = billing.calculate_dollars(camera)
+    table("a recorded camera of 4 Mbit/s", "$ a month")
+    for item, price in dollars.items():
+        row(item, f"{price:.2f}")
+
+    return check_limits(
+        Limit("dollars a month for a recorded camera", sum(dollars.values()), 25),
+        Limit("its S3 writes and listings a minute, beyond the idle cluster", writes, 25),
+        Limit("those that ten viewers add", count_added_per_minute(alone, watched), 0),
+        Limit("cores for eight such cameras of 1080p, beyond the idle cluster", cores, 0.3),
+    )
+
+
+def check_function() -> bool:
+    """Returns whether the requests and the delays of a function's rows are within their limits."""
+    clip = soak.find_clip()
+    with start(*live.OPTIONS) as region:
         region.transcode_clip()
         delays_s = live.follow_rows(region)
-
-        add_recipes(region)
-        function = measure_streams(region, small_clip, ["light"])
-        camera = measure_streams(region, camera_clip, ["recorded"])
-        cameras = measure_streams(region, camera_clip, RECORDED_CAMERAS * ["recorded"])
+        with publish(region, clip, ["light"], KEEP_S):
+            writes = measure_stream(region).writes_and_listings_per_minute
 
     running_s = live.find_p95(delays_s[live.START_UP_S * live.RATE :])
-    limits = [
-        Limit(
-            "S3 writes and listings a minute, with a function", function.requests_per_minute, 250
-        ),
-        Limit("the same for a recorded camera", camera.requests_per_minute, 100),
-        Limit("cores for eight recorded cameras of 1080p", cameras.cores, 1),
+    return check_limits(
+        Limit("S3 writes and listings a minute, with a function", writes, 250),
         Limit("seconds from a frame to its row, 95th percentile", running_s, 4.5),
         Limit("seconds to the first row", delays_s[0], 7),
-    ]
-    table("figure", "measured", "limit")
-    for title, value, most in limits:
-        row(title, f"{value:.3g}" if value <= most else f"**{value:.3g}**", most)
-    return all(value <= most for _, value, most in limits)
+    )
 
 
 def measure_memory_mib(region: Region, slot: str, names: set[str]) -> int:
@@ -187,14 +251,13 @@ def measure_memory_mib(region: Region, slot: str, names: set[str]) -> int:
 
 
 def take_sample(region: Region) -> Sample:
-    requests = count_requests(region)
-    time.sleep(SAMPLE_EVERY_S)
+    use = measure_use(region, SAMPLE_EVERY_S)
     return Sample(
         driver_mib=measure_memory_mib(region, "driver", {"python", "java"}),
         ingest_mib=measure_memory_mib(region, "live", {"vp-live", "vp-receiver", "ffmpeg"}),
         workers_mib=measure_memory_mib(region, "spark-worker", {"vp-worker", "java"}),
         objects=sum(len(files) for _, _, files in os.walk(region.results)),
-        requests=(count_requests(region) - requests) * 60 // SAMPLE_EVERY_S,
+        requests=round(use.writes_and_listings_per_minute),
     )
 
 
@@ -205,7 +268,8 @@ def check_growth() -> bool:
     means: list[list[float]] = []
     with start(*live.OPTIONS, change=lambda _: None) as region:
         region.set_limits(streams=SOAK_CAMERAS, part_s=SOAK_PART_S)
-        add_recipes(region)
+        add_camera_recipe(region)
+        add_analysis_recipe(region)
         with publish(region, clip, SOAK_CAMERAS // 2 * ["recorded", "analysed"], SOAK_KEEP_S):
             for period in range(1, SOAK_PERIODS + 1):
                 count = SOAK_S // SOAK_PERIODS // SAMPLE_EVERY_S

@@ -25,12 +25,26 @@ class Times(NamedTuple):
     cpu_s: float
 
 
+class Limit(NamedTuple):
+    title: str
+    value: float
+    most: float
+
+
 def table(*columns: str) -> None:
     print(f"\n| {' | '.join(columns)} |\n|{'---|' * len(columns)}", flush=True)
 
 
 def row(*cells: object) -> None:
     print(f"| {' | '.join(map(str, cells))} |", flush=True)
+
+
+def check_limits(*limits: Limit) -> bool:
+    """Prints the figures, and returns whether all are within their limits."""
+    table("figure", "measured", "limit")
+    for title, value, most in limits:
+        row(title, f"{value:.3g}" if value <= most else f"**{value:.3g}**", most)
+    return all(value <= most for _, value, most in limits)
 
 
 def note(text: str) -> None:

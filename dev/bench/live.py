@@ -10,12 +10,12 @@ import sys
 import tempfile
 import time
 import urllib.error
-import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
 import inputs
+import viewers
 from common import SAMPLES, cached, digest, note, until
 from region import Region, start
 from results import Figure
@@ -56,18 +56,20 @@ def make_clip(directory: Path) -> None:
     inputs.ffmpeg("-stream_loop -1 -i", SAMPLES / "clip-10s.mp4", options, directory / "clip.mp4")
 
 
-def build_sender(duration_s: int) -> list[str]:
-    """Returns the beginning of an ffmpeg command that reads the clip in real time."""
-    clip = cached("live", digest(Path(__file__), inputs.key()), make_clip) / "clip.mp4"
+def build_sender(duration_s: int, clip: Path | None = None) -> list[str]:
+    """Returns the beginning of an ffmpeg command that reads a clip, by default of 360p, live."""
+    clip = clip or cached("live", digest(Path(__file__), inputs.key()), make_clip) / "clip.mp4"
     return [*inputs.FFMPEG, "-re", "-t", str(duration_s), "-i", str(clip)]
 
 
 @contextlib.contextmanager
-def publish(region: Region, url: str, duration_s: int) -> Iterator[Broadcast]:
+def publish(
+    region: Region, url: str, duration_s: int, clip: Path | None = None
+) -> Iterator[Broadcast]:
     def list_open_jobs() -> set[str]:
         return {marker.name for marker in region.results.glob("open/*")}
 
-    command = [*build_sender(duration_s), "-c", "copy", "-f", "flv", url]
+    command = [*build_sender(duration_s, clip), "-c", "copy", "-f", "flv", url]
     other_jobs = list_open_jobs()
 
     begun = time.monotonic()
@@ -79,17 +81,19 @@ def publish(region: Region, url: str, duration_s: int) -> Iterator[Broadcast]:
             publisher.kill()
 
 
-def watch_playlist(read_playlist: Callable[[], str], begun: float) -> list[float]:
+def watch_playlist(
+    read_playlist: Callable[[], str], begun: float, duration_s: int = DURATION_S
+) -> list[float]:
     """Returns the delay of each frame, except for the last segment, which needs a disconnection."""
     delays_s: list[float] = []
     segments = 0
-    while segments < DURATION_S // KEYFRAME_S - 1:
+    while segments < duration_s // KEYFRAME_S - 1:
         time.sleep(0.2)
-        if time.monotonic() - begun > DURATION_S + 120:
+        if time.monotonic() - begun > duration_s + 120:
             sys.exit(f"bench: the playlist ends after {segments} segments")
 
         # There is no playlist before the first segment.
-        with contextlib.suppress(urllib.error.HTTPError, FileNotFoundError):
+        with contextlib.suppress(urllib.error.HTTPError, FileNotFoundError, IndexError):
             segments = 1 + int(re.findall(r"(\d+)\.m4s", read_playlist())[-1])
         new_frames = range(len(delays_s), segments * KEYFRAME_S * RATE)
         delays_s += [time.monotonic() - begun - frame / RATE for frame in new_frames]
@@ -110,20 +114,11 @@ def follow_ffmpeg() -> list[float]:
 
 def follow_video(region: Region, name: str) -> list[float]:
     """Sends a stream, and returns the delay of each frame in the web app's playlist."""
-    token = region.json("user", "token", region.environment["VP_WEB_USER"])["token"]
+    client = viewers.Client(region)
     url = region.json("streams", "create", name)["rtmp"]
 
     with publish(region, url, DURATION_S) as (job, begun, publisher):
-        request = urllib.request.Request(
-            f"{region.environment['VP_WEB_URL'].rstrip('/')}/api/jobs/{job}/live/live-v0.m3u8",
-            headers={"Authorization": f"Bearer {token}"},
-        )
-
-        def read_playlist() -> str:
-            with urllib.request.urlopen(request, timeout=30) as response:
-                return str(response.read(), "utf-8")
-
-        delays_s = watch_playlist(read_playlist, begun)
+        delays_s = watch_playlist(lambda: client.read_playlist(f"jobs/{job}"), begun)
         publisher.wait()
 
     region.run("streams", "delete", "--yes", name)
@@ -164,7 +159,7 @@ def follow_beside_slow_function(region: Region) -> list[float]:
     with publish(region, url, CLIP_S) as (job, _, _):
 
         def read_lag_s() -> float:
-            progress = region.record(job, "result").get("live", {}).get("rows")
+            progress = region.read_window(job).get("rows")
             return progress["lag_s"] if progress and progress["end"] else 0
 
         # From then on, the function has work for every core.

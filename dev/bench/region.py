@@ -81,6 +81,26 @@ class Region:
         except FileNotFoundError:
             return {}
 
+    def read_window(self, job: str) -> dict:
+        """Empty until a segment of the broadcast has had a task."""
+        try:
+            return json.loads((self.results / "work" / job / "window.json").read_text())
+        except FileNotFoundError:
+            return {}
+
+    def list_segments(self, job: str) -> list[Path]:
+        """Lists the objects that viewers of a broadcast get as `v0`, oldest first."""
+        return sorted(self.results.glob(f"archive/{job}/segments/*"))
+
+    def list_parts(self, job: str) -> list[Path]:
+        """Lists the indexes of a broadcast's archived video, oldest first."""
+        return sorted(self.results.glob(f"archive/{job}/parts/video/*"))
+
+    def measure_archived_s(self, job: str) -> float:
+        """Returns where a broadcast's newest part ends on its timeline."""
+        parts = self.list_parts(job)
+        return json.loads(parts[-1].read_text())["end"]["time_s"] if parts else 0
+
     def add_rows_recipe(self, name: str, code: str) -> None:
         """Adds a function and a recipe with this name, whose only output is `ROWS_FILE`."""
         output = {"name": ROWS_FILE, "kind": "rows", "function": name}

@@ -76,7 +76,10 @@ def find_clip() -> Path:
 @contextlib.contextmanager
 def broadcast(region: Region, clip: Path) -> Iterator[str]:
     """Publishes the clip in a loop, and yields the job. No other job may be open."""
-    url = region.json("streams", "create", "soak")["rtmp"]
+    # A copy of so small a video would need no task.
+    output = {"name": "hls.m3u8", "kind": "hls", "video": {"copy": False}}
+    region.add_recipe("encoded", {"outputs": [output]})
+    url = region.json("streams", "create", "soak", "--recipe", "encoded")["rtmp"]
     source = ["-re", "-stream_loop", "-1", "-i", clip]
     command = ["ffmpeg", "-v", "error", "-nostdin", *source, "-c", "copy", "-f", "flv", url]
     with subprocess.Popen(command) as publisher:
