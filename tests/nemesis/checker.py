@@ -10,8 +10,6 @@ from typing import Any
 FRAME_RATE = 10
 # A live segment lasts less than 3 s (`TARGET_DURATION_S` in vp-media).
 MAX_SEGMENT_FRAMES = 3 * FRAME_RATE
-# Frames are numbered from 1, because the black frames of an empty segment read as 0.
-BLACK = 0
 # A leader knows of a dead process after a lease, which is 4 s here. The rest is for a busy host.
 NOTICE_WITHIN_S = 10
 
@@ -77,14 +75,13 @@ def check_stream(name: str, connections: list[range], recordings: list[Recording
             yield f"{subject} is {recording.state}: {recording.reason}"
             return
 
-    frames = [frame for recording in recordings for frame in recording.frames if frame != BLACK]
+    frames = [frame for recording in recordings for frame in recording.frames]
     recorded = set(frames)
     if not recorded:
         yield f"{subject} has no recorded frame."
         return
-    # A frame may be shown twice in a row, because the video follows the clock of the audio.
-    if frames != sorted(frames):
-        yield f"{subject} has frames out of order."
+    if frames != sorted(recorded):
+        yield f"{subject} has frames out of order, or repeated."
     if foreign := recorded.difference(*connections):
         yield f"{subject} has {len(foreign)} frames that were not sent."
 
@@ -109,7 +106,7 @@ def check_stream(name: str, connections: list[range], recordings: list[Recording
 
 
 def check_export(export: Recording, recordings: list[Recording]) -> Iterator[str]:
-    """An export of a whole stream has the frames of its recordings, and reports their losses."""
+    """An export of a whole stream has the frames of its recordings."""
     subject = f"The export {export.job}"
     frames = [frame for recording in recordings for frame in recording.frames]
     if export.state != "done":
@@ -117,8 +114,6 @@ def check_export(export: Recording, recordings: list[Recording]) -> Iterator[str
     elif export.frames != frames:
         counts = f"{len(export.frames)} and {len(frames)}"
         yield f"{subject} and the recordings differ in their {counts} frames."
-    elif BLACK in frames and not export.reason:
-        yield f"{subject} has black frames, but reports no loss."
 
 
 @dataclass(frozen=True)
@@ -156,12 +151,11 @@ def check_rows(recording: Recording, rows: Rows) -> Iterator[str]:
     # A gap stands for at most one segment, and `sum_up_function_failures` in vp-media counts those.
     gaps = sum("vp_gap" in row for row in parsed)
     reported_gaps = _sum_reported(r"vp_gap in (\d+) of", [recording])
-    # The recording fills its timeline with repeated or black frames, which no function sees.
-    frame_count = len(set(recording.frames) - {BLACK})
+    frame_count = len(recording.frames)
     missing = frame_count - (len(parsed) - gaps)
     if gaps > reported_gaps:
         yield f"{subject} have {gaps} gaps, but the job reports {reported_gaps}."
-    if not -recording.frames.count(BLACK) <= missing <= gaps * MAX_SEGMENT_FRAMES:
+    if not 0 <= missing <= gaps * MAX_SEGMENT_FRAMES:
         counts = f"{len(parsed) - gaps} rows and {gaps} gaps"
         yield f"{subject} are {counts} for {frame_count} frames."
 

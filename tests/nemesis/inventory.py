@@ -15,7 +15,10 @@ def list_intermediate_keys(region: Region) -> Iterator[str]:
     Nothing can prevent that, so a lifecycle rule deletes it (docs/reference/storage.md).
     """
     for path in [*region.results.glob("open/*"), *region.results.glob("references/*")]:
-        yield str(path.relative_to(region.results))
+        # Only the reference of a batch's item is deleted when its job ends.
+        is_export = "export" in region.record(path.name, "submitted")
+        if path.parent.name == "open" or not is_export:
+            yield str(path.relative_to(region.results))
 
     # `publish` may be deleting these files.
     with contextlib.suppress(FileNotFoundError):

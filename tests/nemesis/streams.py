@@ -113,10 +113,7 @@ class Stream:
         return self.follower.has_rows_since(unix_s)
 
     def count_parts(self) -> int:
-        archives = (
-            self.region.record(job, "result").get("archive") for job in self._list_jobs("jobs")
-        )
-        return sum(archive["video"]["part"] for archive in archives if archive)
+        return sum(len(self.region.list_parts(job)) for job in self._list_jobs("jobs"))
 
     def _list_jobs(self, prefix: str) -> list[str]:
         """Lists the stream's broadcasts under `jobs` or `open`, oldest first."""
@@ -133,28 +130,25 @@ class Stream:
     def read_live_edge(self) -> str:
         """Returns a text that changes whenever viewers get a new segment, or "" if none plays."""
         for job in reversed(self._list_jobs("open")):
-            if window := self.region.record(job, "result").get("live"):
-                return f"{job} {window['first'] + len(window['segments'])}"
+            if segments := self.region.list_segments(job):
+                return f"{job} {segments[-1].name}"
         return ""
 
     def has_played_since(self, unix_s: float) -> bool:
         """Whether viewers get a segment that has arrived since then, on the current connection."""
         connection = self.connection
         for job in self._list_jobs("open"):
-            window = self.region.record(job, "result").get("live")
-            if not window or not connection.is_open():
-                continue
-            newest = window["first"] + len(window["segments"]) - 1
-            with contextlib.suppress(FileNotFoundError):
-                for segment in self.region.results.glob(f"work/{job}/segments/*"):
-                    if int(segment.name) == newest:
-                        return segment.stat().st_mtime > max(unix_s, connection.started_at)
+            segments = self.region.list_segments(job)
+            if segments and connection.is_open():
+                return segments[-1].stat().st_mtime > max(unix_s, connection.started_at)
         return False
 
     def _read_recording(self, job: str) -> Recording:
         closed = self.region.record(job, "closed")
-        video = self.region.results / "results" / job / "recording.mp4"
-        frames = read_frame_numbers(video) if video.exists() else []
+        videos = (self.region.results / "results" / job).glob("recording*.mp4")
+        # Further formats are in recording-2.mp4 and so on.
+        ordered = sorted(videos, key=lambda video: (len(video.name), video.name))
+        frames = [frame for video in ordered for frame in read_frame_numbers(video)]
         return Recording(job, closed.get("state", "open"), closed.get("reason") or "", frames)
 
     def _export(self) -> Recording:

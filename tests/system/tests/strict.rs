@@ -80,18 +80,21 @@ fn with_machines_an_administrator_imports_an_object() -> anyhow::Result<()> {
 
 #[test]
 #[ignore = "needs root and the image: run make test-all"]
-fn with_machines_the_firewall_lets_srt_and_rtmp_through() -> anyhow::Result<()> {
+fn with_machines_streams_pass_the_firewall_and_are_exported() -> anyhow::Result<()> {
     run_scenario(|region| {
         let clip = broadcasts::make_clip(region, "counter.mp4", "-t 120 -s 160x90 -g 50")?;
         for protocol in ["srt", "rtmp"] {
             let stream = Stream::create(region, protocol)?;
+            let begun = Instant::now();
             let _publisher = stream.send(&clip, protocol)?;
             let job = broadcasts::find_job(region, stream.name)?;
-            broadcasts::wait_live(region, &job, |live| broadcasts::count(live) >= 2)?;
+            broadcasts::wait_segments(region, &job, 2)?;
 
             region.must_succeed(&["streams", "delete", stream.name])?;
             let runs = broadcasts::read_recording(region, &job)?;
             ensure!(runs[0].len() >= 100, "{protocol}: frames are missing: {runs:?}");
+            let exported = broadcasts::read_recording(region, &stream.export(begun)?)?;
+            ensure!(exported == runs, "{protocol}: {runs:?} were exported as {exported:?}");
         }
         Ok(())
     })

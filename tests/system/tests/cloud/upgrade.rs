@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use vp_deploy::{Deployment, Release};
 use vp_jobs::{JobId, keys};
 use vp_system_tests::barrier::Barrier;
-use vp_system_tests::broadcasts::{Stream, count, find_job, make_clip, read_recording, wait_live};
+use vp_system_tests::broadcasts::{Stream, find_job, make_clip, read_recording, wait_segments};
 use vp_system_tests::jobs::{CLIP, JOB_LIMIT, RECIPE};
 use vp_system_tests::{
     Region,
@@ -192,12 +192,12 @@ fn run_during_broadcast(region: &Region, steps: impl FnOnce() -> Result<()>) -> 
         let (_keep_publishing, stop) = mpsc::channel();
         scope.spawn(move || publish(stream, &clip, &stop).unwrap());
         let job = find_job(region, stream.name)?;
-        wait_live(region, &job, |live| count(live) > 0)?;
+        wait_segments(region, &job, 1)?;
 
         steps()?;
 
-        let shown = count(&wait_live(region, &job, |_| true)?);
-        wait_live(region, &job, |live| count(live) > shown)?;
+        let shown = wait_segments(region, &job, 0)?;
+        wait_segments(region, &job, shown + 1)?;
         ensure!(find_job(region, stream.name)? == job, "the broadcast did not continue");
         Ok(job)
     })?;

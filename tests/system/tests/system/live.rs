@@ -1,17 +1,28 @@
 //! Live streams while parts of the cluster fail (docs/internals/live.md).
 
+use std::{fs, time::Instant};
+
 use anyhow::{Context, ensure};
-use vp_jobs::{JobId, keys, records::JobResult};
+use vp_jobs::JobId;
 use vp_system_tests::broadcasts::{
-    Stream, count, ffmpeg, find_job, make_clip, read_recording, wait_live,
+    Stream, ffmpeg, find_job, make_clip, read_recording, read_segment, wait_encoded, wait_segments,
 };
-use vp_system_tests::{Region, wait_until};
+use vp_system_tests::{Region, api, machine::Paused, wait_until};
 use vp_testkit::processes::Signal;
 
-use crate::{WORKERS, run_scenario, seconds};
+use crate::{JOB_LIMIT, WORKERS, run_scenario, seconds};
 
+/// Browsers play this as it is sent, and it is too small for a further rendition.
 pub const WITH_AUDIO: &str = "-f lavfi -i sine -t 300 -s 160x90 -g 50";
+/// Workers encode a smaller rendition of this.
+const WITH_RENDITIONS: &str = "-f lavfi -i sine -t 300 -s 854x480 -aspect 16:9 -g 50";
 const FRAMES_PER_SEGMENT: usize = 50;
+const CAMERA_RECIPE: &str = "
+summary: Video as it was sent
+live_video: copy
+outputs:
+  - {name: hls.m3u8, kind: hls}
+";
 
 /// Waits for the recording. Returns the lengths of its runs of consecutive frames.
 fn runs_of_frames(region: &Region, job: &JobId) -> anyhow::Result<Vec<usize>> {
@@ -22,7 +33,7 @@ fn runs_of_frames(region: &Region, job: &JobId) -> anyhow::Result<Vec<usize>> {
 #[ignore = "needs a region: run make e2e"]
 fn a_stream_plays_while_a_worker_is_terminated() -> anyhow::Result<()> {
     run_scenario(|region| {
-        let clip = make_clip(region, "counter.mp4", WITH_AUDIO)?;
+        let clip = make_clip(region, "480p.mp4", WITH_RENDITIONS)?;
         region.run_browser_test("tests/live.test.ts", &[("VP_CLIP", &clip.to_string_lossy())])?;
         let runs = runs_of_frames(region, &find_job(region, "Concert")?)?;
         // The publisher is disconnected in the middle of a group of reordered frames.
@@ -42,37 +53,35 @@ pub fn kill(region: &Region, slot: &str) -> anyhow::Result<()> {
 }
 
 /// A broker and the driver are killed while SRT arrives. Then live ingest is killed, and another
-/// publisher continues with RTMP until the stream is deleted, which keeps its recording.
+/// publisher continues with RTMP and another size until the stream is deleted, which keeps its
+/// recording.
 #[test]
 #[ignore = "needs a region: run make e2e"]
 fn a_stream_outlasts_a_broker_the_driver_and_its_server() -> anyhow::Result<()> {
     run_scenario(|region| {
         let stream = Stream::create(region, "Lecture")?;
-        let publisher = stream.send(&make_clip(region, "counter.mp4", WITH_AUDIO)?, "srt")?;
+        let publisher = stream.send(&make_clip(region, "480p.mp4", WITH_RENDITIONS)?, "srt")?;
         let job = find_job(region, stream.name)?;
-        wait_live(region, &job, |live| count(live) >= 2)?;
+        wait_encoded(region, &job, 1)?;
         kill(region, "kafka-1")?;
         kill(region, "driver-1")?;
-        let killed_at = count(&wait_live(region, &job, |_| true)?);
-        let shown = count(&wait_live(region, &job, |live| count(live) >= killed_at + 10)?);
+        let killed_at = wait_segments(region, &job, 0)?;
+        wait_encoded(region, &job, killed_at + 10)?;
+        let shown = wait_segments(region, &job, 0)? as usize;
 
         kill(region, "live-1")?;
         drop(publisher);
         let odd = make_clip(region, "odd.mp4", "-t 120 -s 120x120 -g 150")?;
         let mut publisher = stream.send(&odd, "rtmp")?;
-        wait_until("the publisher is connected again", seconds(60), || {
+        let resumed_at = wait_until("the publisher is connected again", seconds(60), || {
             if !publisher.runs() {
                 publisher = stream.send(&odd, "rtmp")?;
             }
-            let store = region.store();
-            let bucket = region.bucket("results");
-            let result: Option<JobResult> =
-                region.block_on(store.read(&bucket, &keys::result(&job)))?;
-            let notes = result.and_then(|result| result.live).map(|live| live.notes);
-            Ok(notes.filter(|notes| notes.len() == 3))
+            let count = wait_segments(region, &job, 1)?;
+            let video = read_segment(region, &job, count - 1)?.video;
+            Ok(video.is_some_and(|video| video.width == Some(120)).then_some(count))
         })?;
-        let resumed_at = count(&wait_live(region, &job, |_| true)?);
-        wait_live(region, &job, |live| count(live) >= resumed_at + 3)?;
+        wait_segments(region, &job, resumed_at + 3)?;
         region.must_succeed(&["streams", "delete", stream.name])?;
 
         let runs = runs_of_frames(region, &job)?;
@@ -81,6 +90,69 @@ fn a_stream_outlasts_a_broker_the_driver_and_its_server() -> anyhow::Result<()> 
         ensure!(is_complete && !publisher.runs(), "{shown} segments became {runs:?}");
         ensure!(find_job(region, stream.name)? == job, "the broadcast did not continue");
         Ok(())
+    })
+}
+
+/// Stops the JVMs and the Python of the driver and of all brokers.
+fn pause_driver_and_kafka(region: &Region, paused: &mut Paused) -> anyhow::Result<()> {
+    let mut slots = region.slots()?;
+    slots.retain(|slot| ["driver", "kafka"].contains(&slot.role.as_str()));
+    for slot in slots {
+        for process in region.slot_processes(&region.holder(&slot.name)?, &slot.name) {
+            let name = fs::read_to_string(format!("/proc/{}/comm", process.pid));
+            if name.is_ok_and(|name| name.starts_with("java") || name.starts_with("python")) {
+                paused.stop(process);
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the number of the newest segment that viewers get.
+fn read_live_edge(region: &Region, job: &JobId) -> anyhow::Result<u64> {
+    let playlist = api::get(region, &format!("jobs/{job}/live/live-v0.m3u8"))?;
+    let mut numbers =
+        playlist.lines().filter_map(|line| line.strip_prefix("live-")?.strip_suffix(".m4s"));
+    Ok(numbers.next_back().with_context(|| format!("no segment is in {playlist}"))?.parse()?)
+}
+
+/// The broadcast also begins during the outage.
+#[test]
+#[ignore = "needs a region: run make e2e"]
+fn a_camera_is_recorded_and_plays_without_the_driver_kafka_and_workers() -> anyhow::Result<()> {
+    run_scenario(|region| {
+        let recipe = region.scratch().join("camera.yaml");
+        fs::write(&recipe, CAMERA_RECIPE)?;
+        region.must_succeed(&["recipes", "add", &recipe.to_string_lossy()])?;
+        let stream = Stream::create_with(region, "Yard", &["--recipe", "camera", "--keep", "1h"])?;
+        let clip = make_clip(region, "counter.mp4", WITH_AUDIO)?;
+
+        let mut paused = Paused::default();
+        pause_driver_and_kafka(region, &mut paused)?;
+        let begun = Instant::now();
+        let _publisher = stream.send(&clip, "rtmp")?;
+        let job = find_job(region, stream.name)?;
+        let mut first_edge = None;
+        let last_edge = wait_until("the playlist advances", seconds(90), || {
+            // The agents replace processes that do not respond.
+            pause_driver_and_kafka(region, &mut paused)?;
+            let edge = read_live_edge(region, &job)?;
+            Ok((edge > *first_edge.get_or_insert(edge)).then_some(edge))
+        })?;
+        drop(paused);
+
+        let mut played_frames = 0;
+        for number in 0..=last_edge {
+            let segment = read_segment(region, &job, number)?;
+            ensure!(segment.task.is_none() && segment.rows.is_none(), "{number} needs a worker");
+            played_frames += segment.frames as usize;
+        }
+
+        region.must_succeed(&["streams", "delete", stream.name])?;
+        region.wait_job(job.as_str(), JOB_LIMIT)?;
+        let runs = runs_of_frames(region, &stream.export(begun)?)?;
+        ensure!(runs[0] >= played_frames, "{played_frames} frames became {runs:?}");
+        region.must_succeed(&["recipes", "remove", "camera"])
     })
 }
 

@@ -159,9 +159,7 @@ fn followed_rows_equal_the_file_after_a_killed_worker_driver_and_follower() -> a
         region.must_succeed(&["streams", "delete", stream.name])?;
         let followed = follower.finish()?;
 
-        // The recording repeats a frame in the place of one that was not sent.
-        let mut frames = read_recording(region, &job)?.concat();
-        frames.dedup();
+        let frames = read_recording(region, &job)?.concat();
         let key = keys::output(&job, "numbers.jsonl");
         let (published, _) =
             region.block_on(region.store().get(&region.bucket("results"), &key))?;
