@@ -15,7 +15,9 @@ from vpdriver.storage.records import (
     Outcome,
     Output,
     Plan,
+    PlannedBroadcast,
     PlannedUpload,
+    Segment,
     SourceTrack,
     Task,
     Upload,
@@ -27,6 +29,7 @@ KafkaRecord = tuple[bytes | None, bytes | None, list[tuple[str, bytes | None]]]
 JOB = "0123456789abcdef0123"
 OTHER_JOB = "e" * 20
 BATCH = "0123abcd"
+STREAM = "0123456789ab"
 OUTPUT = Output(name="360p.mp4", key="k", bytes=1, sha256="0", content_type="video/mp4")
 CUT_OFF = JobWarning(code="truncated", message="The file is cut off.")
 TRACK = SourceTrack(index=0, description="video", usage="kept", explanation="the video")
@@ -49,6 +52,48 @@ def make_plan(job: str, owner: str, duration_s: float | None = None) -> Plan:
 
 def make_task(name: str, start_s: float = 0, blocks: Iterable[int] = (), cost_s: float = 4) -> Task:
     return Task(name=name, start_s=start_s, cost_s=cost_s, blocks=list(blocks), work={})
+
+
+def plan_broadcast(
+    rows_lookahead_s: float | None = None, transform_lookahead_s: float | None = None
+) -> PlannedBroadcast:
+    """It has three disposable renditions, and becomes a recording."""
+    return PlannedBroadcast(
+        stream=STREAM,
+        renditions=4,
+        target_s=2,
+        part_s=60,
+        max_recording_s=3600,
+        hides_original=transform_lookahead_s is not None,
+        rows_lookahead_s=rows_lookahead_s,
+        transform_lookahead_s=transform_lookahead_s,
+    )
+
+
+def make_segment(
+    number: int, start_s: float, duration_s: float, has_task: bool, has_rows: bool
+) -> Segment:
+    """The timeline begins at the Unix time 0."""
+    task = make_task(f"live-{number}", start_s, cost_s=1)
+    rows = make_task(f"rows-{number}", start_s, cost_s=0.1)
+    return Segment(
+        number=number,
+        start_s=start_s,
+        duration_s=duration_s,
+        unix_ms=round(1000 * start_s),
+        format=0,
+        frames=round(30 * duration_s),
+        report_bytes=3,
+        is_playable=True,
+        has_closed_captions=False,
+        first_rendition=1,
+        task=task if has_task and duration_s else None,
+        rows=rows if has_rows and duration_s else None,
+        is_recorded=True,
+        is_quota_low=False,
+        notes=[],
+        chunk={},
+    )
 
 
 def make_batch(item_count: int) -> dict[str, bytes]:
@@ -119,6 +164,10 @@ class MemoryStore(Store):
     def get(self, key: str) -> tuple[bytes, str] | None:
         self._record_request("get", key)
         return (self.objects[key], self._compute_etag(key)) if key in self.objects else None
+
+    def get_start(self, key: str, max_bytes: int) -> bytes | None:
+        stored = self.get(key)
+        return stored[0][:max_bytes] if stored else None
 
     def exists(self, key: str) -> bool:
         return self.get(key) is not None

@@ -8,9 +8,20 @@ from concurrent.futures import Future
 from typing import Any, NamedTuple, cast
 from unittest.mock import Mock
 
-from fakes import FINISHED, JOB, InstantPool, MemoryStore, build_success, make_plan, make_task
+from fakes import (
+    FINISHED,
+    JOB,
+    InstantPool,
+    MemoryStore,
+    build_success,
+    make_plan,
+    make_segment,
+    make_task,
+    plan_broadcast,
+)
 from vpdriver.common.progress import Demand
 from vpdriver.control.processor import Processor
+from vpdriver.jobs.archiver import START
 from vpdriver.jobs.broadcast import BroadcastJob
 from vpdriver.jobs.job import Attempt, build_claim
 from vpdriver.scheduling.fleet import Load
@@ -19,16 +30,15 @@ from vpdriver.storage import keys
 from vpdriver.storage.blocks import Block
 from vpdriver.storage.objects import to_json
 from vpdriver.storage.records import (
+    ArchivePart,
     ArchivePosition,
-    Durations,
     Outcome,
     PackRange,
-    PlannedBroadcast,
     Request,
-    Segment,
     Task,
     Tasks,
 )
+from vpdriver.storage.segments import format_number
 
 TIMEOUT_S = 100
 TARGET_S = 60
@@ -43,6 +53,18 @@ class RunningAttempt(NamedTuple):
     request: Request
 
 
+def advance(start: ArchivePosition, segment: int, time_s: float) -> ArchivePosition:
+    """Returns the end of the part that begins at `start`."""
+    unix_ms = round(1000 * time_s)
+    return ArchivePosition(
+        part=start["part"] + 1, segment=segment, time_s=time_s, unix_ms=unix_ms, bytes=[]
+    )
+
+
+def name_part(number: int) -> str:
+    return keys.archive_part(JOB, "video", format_number(number))
+
+
 class Simulation:
     """An attempt ends in the step after its start.
 
@@ -53,9 +75,16 @@ class Simulation:
         self.store = MemoryStore()
         self.cores = 2
         self.now = 0.0
-        self.has_rows = False
+        # These describe the broadcast JOB, and what live ingest has written for it.
+        self.planned = plan_broadcast()
+        self.has_tasks = True
+        self.is_announced = True
         self.segment_s = 2.0
-        self.deleted_segments = 0
+        self.sent_segments = 0
+        self.sent_s = 0.0
+        self.indexed = START
+        self.packs: list[PackRange] = []
+
         self.outcomes: dict[str, Outcome | None] = {"assemble": build_success(finished=FINISHED)}
         self.cancelled_attempts_respond = True
         self.canaries_respond = True
@@ -95,21 +124,10 @@ class Simulation:
         assert outcome
         pack = request.get("pack")
         if pack and outcome["state"] == "done" and not outcome["stages"]:
-            return {**outcome, "archive": self._pack(request["plan"]["job"], pack)}
+            self.packs.append(pack)
+            end = advance(pack["start"], pack["end_segment"], pack["end_s"])
+            return {"archive": end, **outcome}
         return outcome
-
-    def _pack(self, job: str, pack: PackRange) -> ArchivePosition:
-        """Archives all segments of the range, and deletes those of the part before."""
-        start = pack["start"]
-        if pack["series"] == "rows" or not self.has_rows:
-            for number in range(self.deleted_segments, start["segment"]):
-                self.store.objects.pop(keys.segment(job, str(number)), None)
-                self.store.objects.pop(Block(job, number).key, None)
-            self.deleted_segments = start["segment"]
-
-        time_s = self.segment_s * pack["end_segment"]
-        end = {"segment": pack["end_segment"], "time_s": time_s, "unix_ms": round(1000 * time_s)}
-        return cast(ArchivePosition, {**start, **end, "part": start["part"] + 1})
 
     def _start_canary(self, run: Callable[..., Any], group: str, address: str) -> Future[Any]:
         if self.canaries_respond:
@@ -179,23 +197,13 @@ class Simulation:
         for number in range(chunks):
             del self.store.objects[Block(job, number).key]
 
-    def add_broadcast(
-        self,
-        job: str = JOB,
-        owner: str = "ada",
-        rows_lookahead_s: float | None = None,
-        transform_lookahead_s: float | None = None,
-    ) -> None:
-        """Adds a broadcast with three renditions, which has no segment yet."""
-        plan = make_plan(job, owner)
-        plan["input"] = PlannedBroadcast(
-            stream="0123456789ab",
-            renditions=3,
-            is_encoded=True,
-            part_s=60,
-            rows_lookahead_s=rows_lookahead_s,
-            transform_lookahead_s=transform_lookahead_s,
-        )
+    def add_broadcast(self, job: str = JOB) -> None:
+        """Adds a broadcast that has no segment yet."""
+        plan = make_plan(job, "ada")
+        plan["input"] = self.planned
+        plan["outputs"] = [{"kind": "hls", "name": "hls"}]
+        if self.planned["rows_lookahead_s"] is not None:
+            plan["outputs"].append({"kind": "rows", "name": "cars"})
         self.submit(job)
         self.store.objects[keys.plan(job)] = to_json(plan)
 
@@ -262,15 +270,18 @@ class Simulation:
 
 
 class LiveSimulation(Simulation):
-    """Also simulates live ingest for the broadcast JOB. Segment N has block N and costs 1 s."""
+    """Also simulates live ingest for the broadcast JOB. Each task takes 1 s."""
 
     def __init__(
-        self, rows_lookahead_s: float | None = None, transform_lookahead_s: float | None = None
+        self,
+        rows_lookahead_s: float | None = None,
+        transform_lookahead_s: float | None = None,
+        **planned: Any,
     ) -> None:
         super().__init__()
-        self.sent_segments = 0
-        self.has_rows = rows_lookahead_s is not None
-        self.add_broadcast(JOB, "ada", rows_lookahead_s, transform_lookahead_s)
+        defaults = plan_broadcast(rows_lookahead_s, transform_lookahead_s)
+        self.planned = cast(Any, {**defaults, **planned})
+        self.add_broadcast()
         self.step()
 
     def run(self, group: str, address: str, request: Request) -> Outcome | None:
@@ -283,28 +294,40 @@ class LiveSimulation(Simulation):
         super().submit(job)
         self.driver.discovery.listing_requested.set()
 
-    def send_segments(
-        self,
-        count: int = 1,
-        video_s: float = 2,
-        notes: Iterable[str] = (),
-        has_arrived: bool = True,
-    ) -> None:
-        """Writes the records of the next segments, and with `has_arrived` also their blocks."""
+    def name_segment(self, number: int) -> str:
+        name_key = keys.original if self.planned["hides_original"] else keys.segment
+        return name_key(JOB, format_number(number))
+
+    def send_segments(self, count: int = 1, is_last: bool = False, **fields: Any) -> None:
+        """Writes the next segments, and their parts unless there is a transform."""
+        has_rows = self.planned["rows_lookahead_s"] is not None
+        duration_s = 0 if is_last else self.segment_s
         for number in range(self.sent_segments, self.sent_segments + count):
-            task = make_task(f"live-{number}", self.segment_s * number, [number], cost_s=1)
-            durations = Durations(video_s=video_s, audio_s=2)
-            segment = Segment(task=task, durations=durations, notes=list(notes))
-            if self.has_rows and video_s:
-                segment["rows"] = make_task(
-                    f"rows-{number}", self.segment_s * number, [number], cost_s=0.1
-                )
-            self.store.objects[keys.segment(JOB, str(number))] = to_json(segment)
-            if has_arrived:
-                block = Block(JOB, number)
-                self.store.objects[block.key] = b"x"
-                self.driver.deliver_blocks([block])
-        self.sent_segments += count
+            segment = make_segment(number, self.sent_s, duration_s, self.has_tasks, has_rows)
+            record = to_json({**segment, **fields})
+            self.store.objects[self.name_segment(number)] = record + b"\n{}\n\xff"
+            if self.is_announced and self.cores and (segment["task"] or segment["rows"]):
+                self.driver.deliver_blocks([Block(JOB, number)])
+
+            self.sent_segments += 1
+            self.sent_s += duration_s
+            is_full = self.sent_s - self.indexed["time_s"] >= self.planned["part_s"]
+            if (is_full or is_last) and not self.planned["hides_original"]:
+                end = advance(self.indexed, self.sent_segments, self.sent_s)
+                part = ArchivePart(start=self.indexed, end=end, start_unix_ms=0, stem="")
+                self.store.objects[name_part(self.indexed["part"])] = to_json(part)
+                self.indexed = end
+
+    def stream(self, segments: int, step_s: float = 1, **fields: Any) -> None:
+        """Sends so many segments in real time."""
+        for _ in range(segments):
+            self.send_segments(**fields)
+            self.run_for(self.segment_s, step_s)
+
+    def list_writes(self, prefix: str = "") -> list[str]:
+        """Lists the keys of the writes and listings, which S3 bills alike."""
+        billed = [key for method, key in self.store.requests if method in ("put", "list")]
+        return [key for key in billed if key.startswith(prefix)]
 
     @property
     def broadcast(self) -> BroadcastJob:
@@ -313,13 +336,27 @@ class LiveSimulation(Simulation):
         return job
 
     @property
-    def window(self) -> range:
-        """The numbers of the segments that viewers can play."""
-        live = self.read_result()["live"]
-        return range(live["first"], live["first"] + len(live["segments"]))
+    def live(self) -> Any:
+        """The record window.json."""
+        empty = b'{"first": 0, "segments": []}'
+        return json.loads(self.store.objects.get(keys.window(JOB), empty))
 
     @property
-    def dropped_by_task(self) -> dict[str, int]:
-        return {
-            task: request["dropped_renditions"] for task, request in self.latest_requests.items()
-        }
+    def window(self) -> range:
+        return range(self.live["first"], self.live["first"] + len(self.live["segments"]))
+
+    @property
+    def first_renditions(self) -> list[int | None]:
+        """The largest rendition of each segment in the window."""
+        return [segment.get("first_rendition") for segment in self.live["segments"]]
+
+
+class CameraSimulation(LiveSimulation):
+    """The stream is only recorded, and has a retention. The cluster has no worker."""
+
+    def __init__(self, rows_lookahead_s: float | None = None, **planned: Any) -> None:
+        defaults = {"renditions": 1, "target_s": 8, "max_recording_s": 0}
+        super().__init__(rows_lookahead_s, None, **defaults | planned)
+        self.has_tasks = False
+        self.segment_s = 8
+        self.cores = 0

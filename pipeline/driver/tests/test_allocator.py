@@ -4,14 +4,14 @@ from collections import Counter
 
 import pytest
 
-from fakes import build_success, make_plan, make_task
+from fakes import build_success, make_plan, make_segment, make_task, plan_broadcast
 from vpdriver.control.allocator import Allocator
 from vpdriver.control.discovery import DEFAULT_TASKS
+from vpdriver.jobs.archiver import START
 from vpdriver.jobs.broadcast import BroadcastJob
 from vpdriver.jobs.job import Attempt, Job
 from vpdriver.jobs.upload import UploadJob
 from vpdriver.scheduling.health import WorkerHealth
-from vpdriver.storage.records import PlannedBroadcast, Segment
 
 
 def make_job(number: int, description: str) -> Job:
@@ -20,7 +20,7 @@ def make_job(number: int, description: str) -> Job:
     A `file` has ten chunks, and `unchunked` is one long task. A `busy` broadcast has ten waiting
     segments, and an `idle` one has none. A `transform` is busy too, and only the rows of nine
     segments are left of `rows`. The first has taken 0.1 s, or 10 s in `slow-rows`. A `camera`
-    is idle, and needs no encoder.
+    has segments without tasks.
     """
     owner, kind = description.split(":")
     plan = make_plan(str(number), owner)
@@ -34,21 +34,13 @@ def make_job(number: int, description: str) -> Job:
             now=0,
         )
 
-    planned = PlannedBroadcast(stream="0", renditions=3, part_s=60, is_encoded=kind != "camera")
     has_rows = kind in ("rows", "slow-rows")
-    if has_rows:
-        planned["rows_lookahead_s"] = 0
-    if kind == "transform":
-        planned["transform_lookahead_s"] = 0
-
-    broadcast = BroadcastJob(plan, planned, published=None, now=0)
-    for task in tasks if kind not in ("idle", "camera") else []:
-        segment = Segment(task=task, durations={"video_s": 2, "audio_s": 2}, notes=[])
-        if has_rows:
-            segment["rows"] = make_task(f"rows-{task['name']}")
-        broadcast.add_segment(segment)
-        if has_rows:
-            broadcast.apply_outcome(task["name"], {**build_success(), "spent_s": 0.1}, now=0)
+    planned = plan_broadcast(0 if has_rows else None, 0 if kind == "transform" else None)
+    broadcast = BroadcastJob(plan, planned, None, False, {"video": START, "rows": START}, now=0)
+    for index in range(10):
+        broadcast.add_segment(make_segment(index, 2 * index, 2, kind != "camera", has_rows), now=0)
+        if has_rows or kind == "idle":
+            broadcast.apply_outcome(f"live-{index}", build_success(spent_s=0.1), now=0)
     if has_rows:
         spent_s = 10 if kind == "slow-rows" else 0.1
         broadcast.apply_outcome("rows-0", {**build_success(), "spent_s": spent_s}, now=0)
@@ -74,7 +66,7 @@ def launch(allocator: Allocator, jobs: list[Job], cores: int, now: float) -> lis
         (4, "a:idle a:idle a:idle a:idle f:file", 0, "ff"),
         (4, "a:idle a:idle a:idle a:idle f:file", 11, "ffff"),
         (4, "a:idle b:idle c:idle d:idle f:file", 0, "f"),
-        (4, "a:camera b:camera c:camera d:camera f:file", 0, "fff"),
+        (4, "a:camera b:camera c:camera d:camera f:file", 0, "ffff"),
         (1, "a:idle f:file", 0, "f"),
         (4, "a:busy", 0, "aaaa"),
         (4, "a:busy b:idle", 0, "aaa"),

@@ -8,10 +8,11 @@ from pathlib import Path
 import pytest
 
 from fakes import JOB, OTHER_JOB, MemoryStore
-from simulation import LiveSimulation, Simulation
+from simulation import LiveSimulation, Simulation, name_part
 from vpdriver.common import events
 from vpdriver.control import discovery
 from vpdriver.jobs.job import Job
+from vpdriver.jobs.upload import UploadJob
 from vpdriver.kafka.checkpoint import OFFSETS_KEY, Checkpoint
 from vpdriver.spark.transcoder import build_failure
 from vpdriver.storage import keys
@@ -66,7 +67,9 @@ def damage_each_field(value: object) -> Iterator[object]:
         keys.plan(OTHER_JOB),
         keys.tasks(OTHER_JOB),
         keys.result(JOB),
-        keys.segment(JOB, "1"),
+        keys.window(JOB),
+        keys.segment(JOB, "000000001"),
+        pytest.param(name_part(0), marks=pytest.mark.slow),
     ],
 )
 def test_no_damaged_field_keeps_a_new_driver_from_ending_all_jobs(key: str) -> None:
@@ -74,10 +77,10 @@ def test_no_damaged_field_keeps_a_new_driver_from_ending_all_jobs(key: str) -> N
     before.send_segments()
     before.run_for(2)
     before.send_segments()
-    before.send_segments(video_s=0)
+    before.send_segments(is_last=True)
     before.add_upload(OTHER_JOB)
 
-    for damaged in damage_each_field(json.loads(before.store.objects[key])):
+    for damaged in damage_each_field(json.loads(before.store.objects[key].partition(b"\n")[0])):
         sim = Simulation()
         sim.store.objects = before.store.objects | {key: to_json(damaged)}
         sim.step()
@@ -88,7 +91,7 @@ def test_no_damaged_field_keeps_a_new_driver_from_ending_all_jobs(key: str) -> N
 @pytest.mark.parametrize("junk", JUNK)
 def test_a_broadcast_does_not_wait_for_a_damaged_segment(junk: bytes) -> None:
     sim = LiveSimulation()
-    key = keys.segment(JOB, "0")
+    key = sim.name_segment(0)
     sim.store.objects[key] = junk
     sim.sent_segments = 1
     sim.send_segments()
@@ -107,7 +110,7 @@ def test_a_broadcast_outlives_the_damage_of_its_plan(has_copy: bool, state: Stat
         sim.store.objects[keys.plan_copy(JOB)] = to_json(plan | {"job": OTHER_JOB})
 
     sim.start_driver(generation=6)
-    sim.send_segments(video_s=0)
+    sim.send_segments(is_last=True)
     assert sim.run_to_end()["state"] == state
     assert (sim.store.objects[keys.plan(JOB)] == to_json(plan)) == has_copy
     assert keys.plan(JOB) in events.offer(0)
@@ -150,14 +153,14 @@ def test_chunks_that_cannot_be_read_are_replaced_by_the_unchunked_task() -> None
 def test_a_bug_is_logged_and_holds_up_its_job_without_failing_it(
     method: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    correct = getattr(Job, method)
+    correct = getattr(UploadJob, method)
 
-    def with_bug(job: Job, *arguments: object) -> object:
+    def with_bug(job: Job, *arguments: object, **keywords: object) -> object:
         if job.id == JOB:
             raise KeyError("oops")
-        return correct(job, *arguments)
+        return correct(job, *arguments, **keywords)
 
-    monkeypatch.setattr(Job, method, with_bug)
+    monkeypatch.setattr(UploadJob, method, with_bug)
     sim = Simulation()
     sim.add_upload()
     sim.add_upload(OTHER_JOB)
@@ -166,7 +169,7 @@ def test_a_bug_is_logged_and_holds_up_its_job_without_failing_it(
     assert "KeyError('oops')" in events.offer(0)
     assert "in with_bug" in sim.log.getvalue()
 
-    monkeypatch.setattr(Job, method, correct)
+    monkeypatch.setattr(UploadJob, method, correct)
     assert sim.run_to_end()["state"] == "done"
     assert not sim.alarm
 

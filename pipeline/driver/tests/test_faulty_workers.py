@@ -22,7 +22,6 @@ class Cluster(LiveSimulation):
 
     def __init__(self, addresses: str) -> None:
         Simulation.__init__(self)
-        self.sent_segments = 0
         self.cores_by_worker = dict.fromkeys(addresses, 2)
         # Given a worker's address, these say how its next task or canary fails, if it does.
         self.task_fault: Callable[[str], TaskState | None] = lambda address: None
@@ -67,8 +66,8 @@ class Cluster(LiveSimulation):
 
 def test_the_rows_of_a_broadcast_stay_on_the_worker_that_has_their_function_loaded() -> None:
     sim = Cluster("abc")
-    sim.has_rows = True
-    sim.add_broadcast(rows_lookahead_s=0)
+    sim.planned["rows_lookahead_s"] = 0
+    sim.add_broadcast()
     for _ in range(10):
         sim.send_segments()
         sim.run_for(2)
@@ -270,7 +269,7 @@ def test_a_task_that_hangs_during_a_drain_moves_although_no_canary_can_run() -> 
 
 
 @pytest.mark.parametrize("is_worker_faulty", [True, False])
-def test_only_a_bad_segment_is_left_empty(is_worker_faulty: bool) -> None:
+def test_only_a_bad_segment_is_skipped(is_worker_faulty: bool) -> None:
     sim = Cluster("a")
     sim.add_broadcast()
     sim.send_segments()
@@ -281,4 +280,4 @@ def test_only_a_bad_segment_is_left_empty(is_worker_faulty: bool) -> None:
 
     sim.cores_by_worker = {"b": 2}
     sim.run_until(lambda: sim.window)
-    assert sim.latest_requests["live-0"]["task"]["blocks"] == ([0] if is_worker_faulty else [])
+    assert sim.first_renditions == [1 if is_worker_faulty else None]

@@ -39,6 +39,13 @@ def test_a_missing_object_is_no_error(store: Store) -> None:
     assert objects.measure_outage_s() == 0
 
 
+@pytest.mark.parametrize("body", [b"", b"ab", b"abcdef"])
+def test_the_start_of_an_object_is_read_however_short_it_is(store: Store, body: bytes) -> None:
+    assert store.get_start("segment", 4) is None
+    store.put("segment", body)
+    assert store.get_start("segment", 4) == body[:4]
+
+
 def test_a_conditional_write_changes_nothing_unless_its_condition_holds(store: Store) -> None:
     assert store.swap("record", 0, '"missing"') is None
     first = store.swap("record", 1, None)

@@ -124,6 +124,7 @@ def test_long_videos_need_fewer_open_jobs_than_clips(chunks: int, jobs_at_once: 
 
 def test_an_upload_takes_a_core_from_a_batch_while_a_reserved_one_is_idle() -> None:
     sim = LiveSimulation()
+    sim.stream(1)
     sim.outcomes["unchunked"] = KEEPS_RUNNING
     start_batch(sim)
     sim.add_upload(OTHER_JOB)
@@ -136,6 +137,7 @@ def test_an_upload_takes_a_core_from_a_batch_while_a_reserved_one_is_idle() -> N
 
 def test_a_broadcast_takes_as_many_cores_from_a_batch_as_it_needs() -> None:
     sim = LiveSimulation()
+    sim.stream(1)
     sim.cores = 8
     sim.outcomes["unchunked"] = KEEPS_RUNNING
     start_batch(sim)

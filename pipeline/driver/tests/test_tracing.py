@@ -1,9 +1,11 @@
 """The spans that the driver records for a job's trace, and what they cost."""
 
+from unittest.mock import patch
+
 import pytest
 
 from fakes import JOB, OTHER_JOB, build_success
-from simulation import KEEPS_RUNNING, Simulation
+from simulation import KEEPS_RUNNING, LiveSimulation, Simulation
 from vpdriver.control import tracing
 from vpdriver.spark.transcoder import build_failure
 from vpdriver.storage import keys, validation
@@ -109,3 +111,37 @@ def test_writes_that_fail_do_not_stop_the_job(sim: Simulation) -> None:
     sim.store.fails = lambda _, key: key.startswith(PAGES)
     assert sim.run_to_end()["state"] == "done"
     assert 0 < sim.log_messages.count("spans not saved") <= sim.now
+
+
+def test_a_broadcast_blames_the_stream_only_while_no_task_waits() -> None:
+    sim = LiveSimulation()
+    with patch.object(tracing, "read_unix_ms", lambda: round(sim.now * 1000)):
+        sim.stream(10)
+        with patch.object(sim.driver.dispatcher.allocator, "choose", return_value=iter(())):
+            sim.stream(10)
+        sim.stream(20)
+        sim.cores = 0
+        sim.stream(10)
+
+    spans = read_spans(sim)
+    waits = [span["name"].removeprefix("waiting for ") for span in spans]
+    assert waits == ["the stream", "a core", "the stream", "a worker"]
+    assert spans[0]["end_unix_ms"] == spans[1]["start_unix_ms"] == 21_000
+
+
+def test_the_waits_of_a_month_fit_into_one_page() -> None:
+    tracer = tracing.Tracer()
+    for now in range(0, 30 * 24 * 3600, 20):
+        is_busy = now % 120 < 60
+        tracer.set_live_wait("waiting for a core" if is_busy else tracing.LIVE_WAIT, now)
+        if now % 120 == 40:
+            assert tracer.wait and tracer.wait["name"] != tracing.LIVE_WAIT
+    assert len(tracer.ended) < tracing.PAGE_SPANS
+
+
+def test_a_broadcast_traces_only_its_first_failures(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tracing, "MAX_ROUTINE_FAILURES", 3)
+    sim = LiveSimulation()
+    sim.outcomes |= {f"live-{number}": build_failure("fatal", "no") for number in range(10)}
+    sim.stream(20)
+    assert sum(span["kind"] == "task" for span in read_spans(sim)) == 3

@@ -36,7 +36,6 @@ class TimedSimulation(LiveSimulation):
         Simulation.__init__(self)
         self.cores = cores
         self.task_s = task_s
-        self.sent_segments = 0
         self.paused_until = 0.0
         self.dice = random.Random(seed)
         self.draw_latency_s: Callable[[], float] = lambda: latency_s
@@ -146,16 +145,18 @@ class TimedSimulation(LiveSimulation):
             job = key.removeprefix(keys.JOBS).partition("/")[0]
             if (method, key) == ("put", keys.result(job)):
                 self.call_later(total_s, partial(self._publish, job, self.read_result(job)))
+            if (method, key) == ("put", keys.window(JOB)):
+                self.call_later(total_s, partial(self._show_segments, self.window.stop))
         return total_s
 
     def _publish(self, job: str, result: Any) -> None:
         if result.get("state", "processing") != "processing":
             self.store.objects[keys.closed(job)] = json.dumps(result).encode()
             self.store.objects.pop(keys.open(job), None)
-        elif live := result.get("live"):
-            window_end = live["first"] + len(live["segments"])
-            for sent_at in self.segments_sent_at[len(self.segment_delays_s) : window_end]:
-                self.segment_delays_s.append(self.now - sent_at)
+
+    def _show_segments(self, window_end: int) -> None:
+        for sent_at in self.segments_sent_at[len(self.segment_delays_s) : window_end]:
+            self.segment_delays_s.append(self.now - sent_at)
 
     # Sources of work
 
@@ -165,7 +166,7 @@ class TimedSimulation(LiveSimulation):
         for number in range(segments):
             self.segments_sent_at.append(self.now + after_s + 2 * number)
             self.call_later(after_s + 2 * number, self.send_segments)
-        self.call_later(after_s + 2 * segments, partial(self.send_segments, video_s=0))
+        self.call_later(after_s + 2 * segments, partial(self.send_segments, is_last=True))
 
     def start_batch(self, item_count: int) -> None:
         self.store.objects |= make_batch(item_count)

@@ -15,8 +15,7 @@ class Work:
     """One job's part of the `Demand`."""
 
     cpu_s: float
-    # Broadcasts that share a core each count with a fraction.
-    tasks: float
+    tasks: int
 
 
 @dataclass(frozen=True)

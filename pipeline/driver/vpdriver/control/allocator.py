@@ -23,7 +23,6 @@ These rules are complete:
    task preempts the newest rows task.
 """
 
-import math
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator
 from itertools import chain, islice
@@ -59,7 +58,7 @@ class Cores:
         return max(0, max(1, self.total - 1) - self._sum_within_shares(_count_live_cores))
 
     def count_reserved(self) -> int:
-        def count_needed(job: Job) -> float:
+        def count_needed(job: Job) -> int:
             return max(job.live_cores, job.estimate_live_cores(self.now))
 
         return min(self._sum_within_shares(count_needed), self.total - 1)
@@ -68,7 +67,7 @@ class Cores:
         return max(0, self.count_reserved() - self._sum_within_shares(_count_live_cores))
 
     def count_awaited(self) -> int:
-        """A live task that waits for its blocks counts too, because the intake needs a core."""
+        """Counts the live tasks that wait for a core."""
         live_cores = _sum_by_owner(self.broadcasts, _count_live_cores)
         return sum(
             job.is_live_task(name) and name not in job.running
@@ -77,9 +76,9 @@ class Cores:
             for name in job.pending
         )
 
-    def _sum_within_shares(self, count_cores: Callable[[Job], float]) -> int:
+    def _sum_within_shares(self, count_cores: Callable[[Job], int]) -> int:
         by_owner = _sum_by_owner(self.broadcasts, count_cores)
-        return math.ceil(sum(min(count, self.owner_share) for count in by_owner.values()))
+        return sum(min(count, self.owner_share) for count in by_owner.values())
 
 
 class LongTaskLimit:
@@ -250,7 +249,7 @@ def _is_any_starving(cores: Cores) -> bool:
     limit = LongTaskLimit(urgent_jobs, cores.total - cores.count_reserved())
 
     def lacks_core(job: Job) -> bool:
-        # Free cores are reserved, so live tasks and their intake can use them, and others cannot.
+        # Free cores are reserved, so live tasks can use them, and others cannot.
         if free_cores and job.stage is Stage.LIVE:
             return any(not job.is_live_task(task["name"]) for task in job.find_runnable())
         return job.waits_for_blocks or any(limit.admit(job, task) for task in job.find_runnable())
@@ -275,8 +274,8 @@ def _count_live_cores(job: Job) -> int:
     return job.live_cores
 
 
-def _sum_by_owner(jobs: list[Job], count_cores: Callable[[Job], float]) -> dict[str, float]:
-    sums: dict[str, float] = defaultdict(float)
+def _sum_by_owner(jobs: list[Job], count_cores: Callable[[Job], int]) -> dict[str, int]:
+    sums: dict[str, int] = defaultdict(int)
     for job in jobs:
         sums[job.owner] += count_cores(job)
     return sums

@@ -27,7 +27,9 @@ from vpdriver.storage.records import (
     ArchivePart,
     ArchivePosition,
     JobResult,
+    Live,
     Plan,
+    PlannedBroadcast,
     Series,
     Tasks,
 )
@@ -54,9 +56,10 @@ UNPLANNED_LIMIT_S = 14 * 24 * 3600
 NEVER_PLANNED = Ending.from_failure(
     "unavailable", "The upload could not be probed within 14 days. Try it again."
 )
-# Workers cannot read the segments of a broadcast from before archives.
+# Workers cannot read the segments of a broadcast of format version 0.
 OUTDATED_BROADCAST = Ending.from_failure(
-    "bad_input", "The broadcast was still open when vp was upgraded, so it has no recording."
+    "bad_input",
+    "The broadcast was still open when vp was upgraded, so it has no recording. Its archive stays.",
 )
 
 # These two tasks need only the plan, so they can replace a damaged tasks.json.
@@ -151,7 +154,9 @@ class Discovery:
         jobs = self.registry.active_jobs
         is_working = any(job.running or job.is_on_air(self.loop.now) for job in jobs.values())
         has_batch = any(job.is_batch for job in jobs.values())
-        return not entries or (is_working and not has_batch and entries.keys() <= jobs.keys())
+        needs_worker = any(job.needs_worker for job in jobs.values())
+        is_served = is_working or not needs_worker
+        return is_served and not has_batch and entries.keys() <= jobs.keys()
 
     def _apply_listing(self, markers: set[str], now: float) -> None:
         if find_batch_ids(markers):
@@ -207,7 +212,7 @@ class Discovery:
         if entry.is_over:
             _watch_unclosed(entry, self.loop.now)
         elif keys.cancel(job_id) in records:
-            await self.registry.finish(job_id, CANCELLED.merge(find_early_result(claim)))
+            await self.registry.finish_inactive(job_id, CANCELLED)
         elif keys.plan(job_id) not in records:
             await self._watch_unplanned(job_id, entry)
         else:
@@ -224,6 +229,7 @@ class Discovery:
             entry.unchunked_reason = claim.get("unchunked_reason")
             entry.cpu_s = max(entry.cpu_s, claim.get("cpu_s") or 0)
             entry.archive = claim.get("archive")
+            entry.live = claim.get("live")
         elif entry.is_over:
             # Its final result is damaged, or the job was deleted and submitted again.
             entry = Entry(now)
@@ -240,7 +246,7 @@ class Discovery:
         entry.next_inspection_at = self.loop.now + (OVERDUE_POLL_EVERY_S if is_overdue else 0)
 
         if waited_s >= UNPLANNED_LIMIT_S:
-            await self.registry.finish(job_id, NEVER_PLANNED)
+            await self.registry.finish_inactive(job_id, NEVER_PLANNED)
         elif stalls.UNPLANNED.is_visible(waited_s):
             claim = build_claim(job_id, self.registry.generation, stalls.UNPLANNED)
             await self.registry.write_result(claim)
@@ -259,17 +265,9 @@ class Discovery:
         if self.registry.waits_for == "ingest":
             self.registry.note_advance()
 
-        if "renditions" in plan["input"]:
-            if "part_s" not in plan["input"]:
-                await self.registry.finish(job_id, OUTDATED_BROADCAST)
-                return None
-            window = claim.get("live") if claim else None
-            archive = (claim.get("archive") if claim else None) or ArchiveEnds(
-                video=await self._find_archive_end(job_id, "video"),
-                rows=await self._find_archive_end(job_id, "rows"),
-            )
-            return BroadcastJob(plan, plan["input"], window, self.loop.now, archive)
-        if "to_unix_ms" in plan["input"]:
+        if "renditions" in plan["input"] and not plan.get("joined"):
+            return await self._load_broadcast(plan, plan["input"])
+        if "to_unix_ms" in plan["input"] and not plan.get("joined"):
             return ExportJob(plan, plan["input"], self.loop.now)
 
         tasks = await self._read_tasks(job_id)
@@ -288,8 +286,23 @@ class Discovery:
             job.early_result = find_early_result(claim)
         return job
 
+    async def _load_broadcast(self, plan: Plan, planned: PlannedBroadcast) -> BroadcastJob | None:
+        job_id = plan["job"]
+        entry = self.registry.entries[job_id]
+        if not planned.get("target_s"):
+            await self.registry.finish(job_id, OUTDATED_BROADCAST)
+            return None
+
+        window = await in_thread(validation.read_or_discard, self.store, keys.window(job_id), Live)
+        archive = entry.archive or ArchiveEnds(
+            video=await self._find_archive_end(job_id, "video"),
+            rows=await self._find_archive_end(job_id, "rows"),
+        )
+        has_window = window is not None
+        return BroadcastJob(plan, planned, window or entry.live, has_window, archive, self.loop.now)
+
     async def _find_archive_end(self, job_id: str, series: Series) -> ArchivePosition:
-        """A broadcast that has lost its claim has lost its first segments too."""
+        """The first parts may have expired, so without a claim they must be listed."""
         names = await in_thread(self.store.list_names, keys.archive_part(job_id, series, ""))
         for name in sorted(names, reverse=True):
             key = keys.archive_part(job_id, series, name)

@@ -207,7 +207,8 @@ class Dispatcher:
             plan=job.plan,
             task=task,
             nice=job.choose_niceness(name),
-            dropped_renditions=job.count_dropped_renditions(name),
+            first_rendition=job.choose_first_rendition(name),
+            is_given_up=name in job.given_up,
             needs_all_tracks=not retries.may_degrade(failures),
         )
         if pack_range := job.find_pack_range(name):

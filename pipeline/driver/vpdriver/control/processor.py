@@ -18,7 +18,7 @@ from vpdriver.common.errors import Damaged, Fenced, Interrupted
 from vpdriver.common.progress import Demand, Work
 from vpdriver.jobs import stalls
 from vpdriver.jobs.broadcast import BroadcastJob
-from vpdriver.jobs.ending import Ending, find_early_result
+from vpdriver.jobs.ending import Ending
 from vpdriver.jobs.export import ExportJob
 from vpdriver.jobs.job import MIN_TASK_COST_S, Job, build_claim
 from vpdriver.jobs.upload import UploadJob
@@ -39,7 +39,7 @@ CHECK_FENCE_EVERY_S = 30.0
 FROZEN_AFTER_S = 5.0
 # S3 counts as unavailable once a listing has taken this long.
 HUNG_LISTING_S = 15.0
-# A job that cannot use workers at present still keeps one, such as a paused broadcast.
+# A job that cannot use workers at present still keeps one, such as a paused stream with tasks.
 MIN_WORK = Work(MIN_TASK_COST_S, tasks=1)
 
 # These name coroutines. No job's id contains a space.
@@ -93,7 +93,9 @@ class Processor:
 
     @property
     def is_idle(self) -> bool:
-        return not self.registry.entries
+        """Whether it has no jobs, apart from broadcasts without tasks."""
+        jobs = map(self.registry.active_jobs.get, self.registry.entries)
+        return all(job and not job.needs_worker for job in jobs)
 
     def step(self, now: float) -> None:
         """Runs one iteration of the loop. `now` is in monotonic seconds. Raises Fenced."""
@@ -133,11 +135,13 @@ class Processor:
         for _ in range(len(self.delivered_blocks)):
             block = self.delivered_blocks.popleft()
             if job := self.registry.active_jobs.get(block.job_id):
-                job.add_blocks({block.number})
-                # A publisher's blocks arrive whether or not anything is transcoded.
-                if isinstance(job, UploadJob) and self.registry.waits_for == "kafka":
-                    self.registry.note_advance()
-                self.registry.entries[job.id].segments_polled_at = -math.inf
+                if isinstance(job, BroadcastJob):
+                    job.announced_at = now
+                    self.registry.entries[job.id].segments_polled_at = -math.inf
+                elif isinstance(job, UploadJob):
+                    job.add_blocks({block.number})
+                    if self.registry.waits_for == "kafka":
+                        self.registry.note_advance()
             elif block.job_id in self.discovery.inspecting:
                 # The inspection may have looked too early, so the block is kept until it ends.
                 self.delivered_blocks.append(block)
@@ -158,7 +162,7 @@ class Processor:
         self.has_broadcast_on_air = any(job.is_on_air(now) for job in jobs)
         for job in jobs:
             if isinstance(job, ExportJob) and self.knows_all_jobs:
-                job.begin_if_archived(jobs, now)
+                job.begin_if_stored(jobs, now)
 
     def _maintain_jobs(self, now: float) -> None:
         for job in self.supervisor.choose_due_jobs(now):
@@ -172,6 +176,14 @@ class Processor:
         writer = name_trace_writer(job)
         if self.supervisor.is_trace_due(job) and self.loop.can_start(writer):
             self.loop.start(writer, self._contain_errors(job.id, self.supervisor.save_trace(job)))
+
+        if job.has_sequel and not self.registry.is_active(job):
+            self.discovery.prioritize(job.id)
+        # Deletions have a coroutine of their own, so that they delay no segment.
+        sweeper = f"old files of {job.id}"
+        follower = self.supervisor.follower
+        if isinstance(job, BroadcastJob) and self.loop.can_start(sweeper):
+            self.loop.start(sweeper, self._contain_errors(job.id, follower.sweep_if_due(job)))
 
     def _discover_jobs(self, now: float) -> None:
         if self.loop.can_start(LISTING):
@@ -250,8 +262,7 @@ class Processor:
         if job := self.registry.active_jobs.get(job_id):
             job.ending = job.ending or ending
         else:
-            early_result = find_early_result(await self.registry.read_claim(job_id))
-            await self.registry.finish(job_id, ending.merge(early_result))
+            await self.registry.finish_inactive(job_id, ending)
 
     def _suspend(self, job_id: str) -> None:
         """Forgets a job's state in memory. It is loaded again later, as by a new driver."""
@@ -285,6 +296,10 @@ class Processor:
         parts: list[Work] = []
         for job_id, entry in self.registry.entries.items():
             job = jobs.get(job_id)
+            # A job that has not been read yet may turn out to need no worker.
+            is_read = entry.next_inspection_at > -math.inf
+            if not (job.needs_worker if job else is_read):
+                continue
             if job and not job.ending and job_id not in stuck_ids:
                 entry.work = entry.work or self._estimate_work(job, now)
                 parts.append(entry.work)
@@ -292,15 +307,16 @@ class Processor:
                 parts.append(MIN_WORK)
 
         work_s = round(sum(part.cpu_s for part in parts))
-        tasks = math.ceil(sum(part.tasks for part in parts))
+        tasks = sum(part.tasks for part in parts)
         return Demand(work_s, tasks, min(stuck_ids, default=""))
 
     def _estimate_work(self, job: Job, now: float) -> Work:
-        if live_cores := job.estimate_live_cores(now):
+        if isinstance(job, BroadcastJob) and job.is_streaming(now):
             # Autoscaling provides one core for each `target_s` of work (docs/operating/scaling.md).
+            live_cores = job.estimate_live_cores(now)
             rows_s = job.estimate_rows_s(self.target_s)
-            rows_cores = math.ceil(rows_s / self.target_s)
-            return Work(self.target_s * live_cores + rows_s, live_cores + rows_cores)
+            if tasks := live_cores + math.ceil(rows_s / self.target_s):
+                return Work(self.target_s * live_cores + rows_s, tasks)
         if costs_s := job.estimate_costs_s():
             tasks = len(costs_s) + job.estimate_unplanned_tasks()
             return Work(sum(costs_s) + job.estimate_following_s(), tasks)

@@ -9,12 +9,12 @@ from dataclasses import dataclass, field
 
 from vpdriver.common.log import log
 from vpdriver.common.progress import Work
-from vpdriver.jobs.ending import Ending
+from vpdriver.jobs.ending import Ending, find_early_result
 from vpdriver.jobs.job import Job
 from vpdriver.jobs.stalls import Stall
-from vpdriver.storage import fence, keys, validation
+from vpdriver.storage import fence, keys, plan_copy, validation
 from vpdriver.storage.objects import Store
-from vpdriver.storage.records import ArchiveEnds, FailedAttempt, JobResult
+from vpdriver.storage.records import ArchiveEnds, FailedAttempt, JobResult, Live
 
 from .event_loop import EventLoop, in_thread
 from .tracing import Tracer
@@ -39,11 +39,18 @@ class Entry:
     cpu_s: float = 0.0
     # A broadcast's final result also says where its archive ends.
     archive: ArchiveEnds | None = None
+    # Readers of its rows see the end in this window, so it stays in the claims of a sequel.
+    live: Live | None = None
     tracer: Tracer = field(default_factory=Tracer)
 
     # This is what the driver has last written to result.json, apart from the CPU time.
     claim: JobResult | None = None
     claim_etag: str | None = None
+    # This is what it has last written to window.json.
+    window: Live | None = None
+    window_etag: str | None = None
+    # The intermediate files of the rows before this segment are deleted.
+    swept_rows: int = 0
 
     # Discovery inspects a job only while it is not active.
     next_inspection_at: float = -math.inf
@@ -55,6 +62,9 @@ class Entry:
     traced_at: float = -math.inf
     polled_at: float = -math.inf
     segments_polled_at: float = -math.inf
+    parts_polled_at: float = -math.inf
+    window_written_at: float = -math.inf
+    swept_at: float = -math.inf
     maintained_at: float = -math.inf
     # This is when the job became active, or when its latest attempt ended.
     changed_at: float = -math.inf
@@ -104,6 +114,12 @@ class Registry:
         key = keys.result(job_id)
         return await in_thread(validation.read_or_discard, self.store, key, JobResult)
 
+    async def finish_inactive(self, job_id: str, ending: Ending) -> None:
+        """Ends a job that is not loaded, with the outputs that its records name."""
+        early_result = find_early_result(await self.read_claim(job_id))
+        plan = await in_thread(plan_copy.read_either, self.store, job_id)
+        await self.finish(job_id, ending.merge(early_result, plan.get("joined") if plan else None))
+
     async def finish(self, job_id: str, ending: Ending) -> None:
         """Writes the final result of a job, unless it has one."""
         if await self.write_result(ending.to_result(job_id, self.generation)):
@@ -126,6 +142,9 @@ class Registry:
         entry.archive = result.get("archive") or entry.archive
         if entry.archive:
             result = {**result, "archive": entry.archive}
+        entry.live = result.get("live") or entry.live
+        if entry.live and result["state"] == "processing":
+            result = {**result, "live": entry.live}
 
         if result != entry.claim:
             # The CPU time alone is not worth a write, because each one invokes `publish`.

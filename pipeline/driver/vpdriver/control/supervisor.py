@@ -7,38 +7,32 @@ import heapq
 import math
 
 from vpdriver.common import events
-from vpdriver.common.errors import Damaged, Interrupted
+from vpdriver.common.errors import Interrupted
 from vpdriver.common.log import log
 from vpdriver.jobs import stalls
 from vpdriver.jobs.broadcast import BroadcastJob
 from vpdriver.jobs.ending import CANCELLED, Ending
+from vpdriver.jobs.export import ExportJob
 from vpdriver.jobs.job import Job, Stage
 from vpdriver.jobs.upload import UploadJob
-from vpdriver.storage import keys, validation
+from vpdriver.storage import keys, plan_copy, validation
 from vpdriver.storage.blocks import name_partition
 from vpdriver.storage.objects import Store, to_json
-from vpdriver.storage.records import Fallback, Plan, Progress, Segment, Tasks
+from vpdriver.storage.records import Fallback, Plan, Progress, Tasks
 
 from . import tracing
 from .dispatcher import Dispatcher
 from .event_loop import EventLoop, in_thread
+from .follower import Follower
 from .registry import POLL_EVERY_S, Registry
 
 REPORT_EVERY_S = 1.0
-# A broadcast's claim is also written with each segment, which the progress of its rows can await.
-LIVE_REPORT_EVERY_S = 10.0
 # A driver that dies loses the spans of this time.
 TRACE_EVERY_S = 1.0
 LIVE_TRACE_EVERY_S = 5.0
 # Nobody watches a single job of a batch, and hundreds may run at once. So a short clip ends before
 # it causes any request about its progress. Its task notices a cancellation by itself.
 BATCH_REQUEST_EVERY_S = 30.0
-# A broadcast's next segment is also polled whenever one of its blocks arrives.
-POLL_SEGMENTS_EVERY_S = 1.0
-# After an outage many segments wait, and reading them all at once would delay the claim.
-MAX_SEGMENTS_PER_POLL = 50
-# Segments that are read again for lagging rows must not delay those that viewers wait for.
-MAX_LAGGING_SEGMENTS_PER_POLL = 8
 
 # Jobs that have run no task for this long only wait. They are maintained in turns, so that the
 # number of requests does not grow with them.
@@ -61,6 +55,7 @@ class Supervisor:
         self.loop = loop
         self.registry = registry
         self.dispatcher = dispatcher
+        self.follower = Follower(store, loop, registry, dispatcher)
         self.timeout_s = timeout_s
         self.has_workers = False
         self.has_workers_changed_at = -math.inf
@@ -75,7 +70,8 @@ class Supervisor:
             self.has_workers_changed_at = now
             for job in self.registry.active_jobs.values():
                 # The workers read from Kafka, so no block can arrive without them.
-                job.missed_at.clear()
+                if isinstance(job, UploadJob):
+                    job.missed_at.clear()
                 # Its stall begins anew, and its alarm must not last until its turn.
                 if not job.consecutive_failures:
                     self.registry.entries[job.id].alarm = job.alarm
@@ -88,12 +84,15 @@ class Supervisor:
         entry.note_unchunked_reason(job.unchunked_reason)
 
         # Polling comes first, because the claim would otherwise reset the reported progress.
-        await self._poll_segments(job)
+        if isinstance(job, BroadcastJob):
+            await self.follower.resume(job)
         await self._poll_blocks(job)
         if entry.was_claimed:
             await self._poll_unchunked_progress(job)
 
-        if await self.registry.write_result(job.to_claim(self.registry.generation, stall=None)):
+        claim = job.to_claim(self.registry.generation, stall=None)
+        if await self.registry.write_result(claim):
+            job.note_claim_written(claim, self.loop.now)
             entry.polled_at = self.loop.now
             entry.reported_at = self.loop.now
             entry.changed_at = self.loop.now
@@ -128,13 +127,21 @@ class Supervisor:
         entry = self.registry.entries[job.id]
         entry.maintained_at = now
         entry.work = None
-        entry.tracer.set_wait(tracing.name_wait(job, self.has_workers))
+        if not job.needs_worker:
+            # A stall must count only from the job's next task on.
+            job.note_progress(now)
+
+        wait = tracing.name_wait(job, self.has_workers)
+        if job.stage is not Stage.LIVE:
+            entry.tracer.set_wait(wait)
+        elif job.needs_worker or entry.tracer.wait:
+            entry.tracer.set_live_wait(wait, now)
 
     async def maintain(self, job: Job) -> None:
         """Does the reads and writes that are due for an active job, apart from its trace."""
         entry = self.registry.entries[job.id]
-        await self._poll_segments(job)
-        await self._read_lagging_segments(job)
+        if isinstance(job, BroadcastJob):
+            await self.follower.follow(job)
         if not job.ending and self.loop.now - entry.polled_at >= _choose_poll_interval_s(job):
             await self._poll(job)
             entry.polled_at = self.loop.now
@@ -144,6 +151,9 @@ class Supervisor:
         entry.note_unchunked_reason(job.unchunked_reason)
         if job.ending:
             await self._finish(job, job.ending)
+            return
+        if job.has_sequel:
+            await self._begin_sequel(job)
             return
         if isinstance(job, UploadJob) and job.awaits_plan:
             await self._adopt_plan(job)
@@ -176,50 +186,6 @@ class Supervisor:
 
     # Reads
 
-    async def _poll_segments(self, job: Job) -> None:
-        """Reads the new segments of a broadcast, if that is due. An upload has none."""
-        entry = self.registry.entries[job.id]
-        is_due = self.loop.now - entry.segments_polled_at >= POLL_SEGMENTS_EVERY_S
-        if not isinstance(job, BroadcastJob) or not is_due:
-            return
-
-        for _ in range(MAX_SEGMENTS_PER_POLL):
-            # This comes first, because a block that arrives during the read asks for another.
-            entry.segments_polled_at = self.loop.now
-            try:
-                segment = await self._read_next_segment(job)
-            except Damaged as damage:
-                validation.report_discarded(damage.key, damage.fault)
-                job.skip_lost_segment()
-                continue
-            if not segment:
-                job.end_if_abandoned(self.loop.now)
-                return
-
-            job.add_segment(segment)
-            if skipped := job.skip_if_delayed():
-                log("segments skipped", job=job.id, count=len(skipped))
-                self.dispatcher.cancel(job, skipped, self.loop.now)
-        entry.segments_polled_at = -math.inf
-
-    async def _read_lagging_segments(self, job: Job) -> None:
-        if not isinstance(job, BroadcastJob):
-            return
-        for _ in range(MAX_LAGGING_SEGMENTS_PER_POLL):
-            number = job.lagging_segment_number
-            if number is None or job.ending:
-                return
-
-            key = keys.segment(job.id, str(number))
-            segment = await in_thread(validation.read_or_discard, self.store, key, Segment)
-            job.add_segment_for_rows(segment)
-
-    async def _read_next_segment(self, job: BroadcastJob) -> Segment | None:
-        if job.ending or not job.expects_segments:
-            return None
-        key = keys.segment(job.id, str(job.next_segment_number))
-        return await in_thread(validation.read, self.store, key, Segment)
-
     async def _poll(self, job: Job) -> None:
         if await in_thread(self.store.exists, keys.cancel(job.id)):
             job.ending = job.ending or CANCELLED
@@ -227,28 +193,7 @@ class Supervisor:
         if job.running:
             await self._poll_unchunked_progress(job)
         if isinstance(job, BroadcastJob):
-            await self._skip_missing_segments(job)
             await self._resume_if_due(job)
-
-    async def _skip_missing_segments(self, job: BroadcastJob) -> None:
-        """Records are written in order, so one is lost if it is missing after a later one."""
-        if not job.expects_segments or not job.is_paused(self.loop.now):
-            return
-
-        try:
-            names = await in_thread(self.store.list_names, keys.segment(job.id, ""))
-        except Damaged as damage:
-            # A foreign key must not end a broadcast, which cannot be sent again.
-            events.record("segments cannot be listed", damage.key, damage.fault)
-            return
-
-        newest = max((int(name) for name in names if name.isdecimal()), default=0)
-        for number in range(job.next_segment_number, newest)[:MAX_SEGMENTS_PER_POLL]:
-            key = keys.segment(job.id, str(number))
-            if await in_thread(self.store.exists, key):
-                return
-            validation.report_discarded(key, "it is missing")
-            job.skip_lost_segment()
 
     async def _resume_if_due(self, job: BroadcastJob) -> None:
         if not job.held_tasks:
@@ -259,28 +204,18 @@ class Supervisor:
         job.resume_if_due(is_requested, self.loop.now)
 
     async def _poll_blocks(self, job: Job) -> None:
-        if not job.waits_for_blocks:
+        if not isinstance(job, UploadJob) or not job.waits_for_blocks:
             return
         # This comes first, because the blocks that it covers must be among those that are found.
         drained_at = self.kafka_drained_at
-        job.add_blocks(await self._find_stored_blocks(job))
-
-        if self.has_workers and (lost := job.find_lost_blocks(drained_at, self.loop.now)):
-            job.give_up_blocks(lost)
-            outcome = "has a gap" if isinstance(job, BroadcastJob) else "reads its upload instead"
-            cause = f"job {job.id} {outcome}"
-            events.record("Kafka has not delivered blocks", name_partition(job.id), cause)
-
-    async def _find_stored_blocks(self, job: Job) -> set[int]:
-        if job.stage is Stage.LIVE:
-            # A listing would grow with the broadcast.
-            return {
-                number
-                for number in job.missing_blocks
-                if await in_thread(self.store.exists, keys.block(job.id, str(number)))
-            }
         names = await in_thread(self.store.list_names, keys.block(job.id, ""))
-        return {int(name) for name in names if name.isdecimal()}
+        job.add_blocks({int(name) for name in names if name.isdecimal()})
+
+        if self.has_workers and job.has_lost_blocks(drained_at, self.loop.now):
+            # No later stage waits for blocks either.
+            job.bypasses_kafka = True
+            cause = f"job {job.id} reads its upload instead"
+            events.record("Kafka has not delivered blocks", name_partition(job.id), cause)
 
     async def _poll_unchunked_progress(self, job: Job) -> None:
         if job.stage is not Stage.UNCHUNKED:
@@ -306,7 +241,7 @@ class Supervisor:
         self.registry.entries[job.id].tracer.set_wait(None)
         # The final result makes `publish` read the spans, so they are written first.
         await self.save_trace(job)
-        await self.registry.finish(job.id, ending.merge(job.early_result))
+        await self.registry.finish(job.id, ending.merge(job.early_result, job.plan.get("joined")))
 
     async def save_trace(self, job: Job) -> None:
         """A failure of S3 is only logged, because a trace must not hold up any job."""
@@ -334,11 +269,23 @@ class Supervisor:
             "duration_s": report.get("duration_s"),
             "sample_factor": report.get("sample_factor"),
         }
-        # The condition keeps a driver that was frozen from restoring the plan of a deleted job.
-        _, etag = await in_thread(self.store.get_json, keys.plan(job.id))
-        if etag:
-            await in_thread(self.store.swap, keys.plan(job.id), plan, etag)
+        await self._replace_plan(plan)
         job.adopt_plan(plan, tasks)
+
+    async def _begin_sequel(self, job: Job) -> None:
+        """Stores the plan with `joined`, and has the job loaded again, as by a new driver."""
+        await self._report(job)
+        if self.registry.is_active(job):
+            await self._replace_plan(job.plan)
+            self.registry.active_jobs.pop(job.id, None)
+            self.registry.entries[job.id].next_inspection_at = self.loop.now
+
+    async def _replace_plan(self, plan: Plan) -> None:
+        # The condition keeps a driver that was frozen from restoring the plan of a deleted job.
+        key = keys.plan(plan["job"])
+        _, etag = await in_thread(self.store.get_json, key)
+        if etag and await in_thread(self.store.swap, key, plan, etag) and plan.get("joined"):
+            await in_thread(plan_copy.save, self.store, plan)
 
     async def _fall_back(self, job: UploadJob, fallback: Fallback) -> None:
         await in_thread(self.store.put_if_absent, keys.fallback(job.id), to_json(fallback))
@@ -351,7 +298,10 @@ class Supervisor:
 
     async def _report(self, job: Job) -> None:
         """Updates the job's alarm, and writes its progress and its stall into the claim."""
-        stall = stalls.diagnose(self.has_workers, job.consecutive_failures, bool(job.running))
+        lacks_worker = job.needs_worker and not self.has_workers
+        stall = stalls.diagnose(not lacks_worker, job.consecutive_failures, bool(job.running))
+        if stall is stalls.QUEUED and isinstance(job, ExportJob) and job.waits_for_transform:
+            stall = stalls.TRANSFORM_LAGS
         stalled_s = self._measure_stall_s(job, self.loop.now)
 
         is_worker_overdue = stall is stalls.NO_WORKER and stalled_s >= self.timeout_s
@@ -364,8 +314,10 @@ class Supervisor:
         is_expected = stall is stalls.QUEUED and job.is_batch
         is_visible = stall.is_visible(stalled_s) and not waits_for_input and not is_expected
         claim = job.to_claim(self.registry.generation, stall if is_visible else None)
+        if not job.is_claim_due(claim, self.loop.now):
+            return
         if await self.registry.write_result(claim):
-            job.note_claim_written(claim)
+            job.note_claim_written(claim, self.loop.now)
         else:
             self.dispatcher.cancel_all(job, self.loop.now)
 
@@ -380,10 +332,7 @@ def _choose_poll_interval_s(job: Job) -> float:
 
 
 def _choose_report_interval_s(job: Job) -> float:
-    if job.is_batch:
-        return BATCH_REQUEST_EVERY_S
-    is_live = isinstance(job, BroadcastJob) and job.expects_segments
-    return LIVE_REPORT_EVERY_S if is_live else REPORT_EVERY_S
+    return BATCH_REQUEST_EVERY_S if job.is_batch else REPORT_EVERY_S
 
 
 def _choose_trace_interval_s(job: Job) -> float:

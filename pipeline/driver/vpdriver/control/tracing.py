@@ -7,6 +7,7 @@ broadcast. The crate `vp-trace` joins the pages of all drivers.
 import time
 
 from vpdriver.common.errors import Interrupted
+from vpdriver.jobs.export import ExportJob
 from vpdriver.jobs.job import Attempt, Job, Stage
 from vpdriver.storage import keys
 from vpdriver.storage.objects import Store, to_json
@@ -19,29 +20,33 @@ PAGE_SPANS = 250
 MAX_REASON_LENGTH = 300
 LIVE_WAIT = "waiting for the stream"
 
+# The trace of a broadcast must not grow with it. So a wait gets a span only if it lasts this long,
+# and the time until such a span ends doubles after every few of them.
+MIN_LIVE_WAIT_S = 5.0
+LIVE_WAITS_PER_DOUBLING = 8
+MAX_ROUTINE_FAILURES = 1000
+
 
 def read_unix_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
 def name_wait(job: Job, has_workers: bool) -> str | None:
-    """Says why a job runs no task. Returns None if it runs one, or needs none."""
+    """Says why a job runs no task, or a broadcast no further one. Otherwise it returns None."""
     if job.is_halted:
         return None
-    # The trace of a broadcast must not grow with it, so one span stands for all that goes well.
-    if job.stage is Stage.LIVE and has_workers:
-        return LIVE_WAIT
-    if job.running:
+    is_live = job.stage is Stage.LIVE
+    if job.running and not is_live:
         return None
-    if not has_workers:
+    if job.needs_worker and not has_workers:
         return "waiting for a worker"
-    if job.stage is Stage.ARCHIVE:
-        return LIVE_WAIT
+    if isinstance(job, ExportJob) and job.stage is Stage.ARCHIVE:
+        return "waiting for the transform" if job.waits_for_transform else LIVE_WAIT
     if any(job.find_runnable()):
         return "waiting for a core"
     if job.held:
         return "waiting to retry"
-    return "waiting for Kafka"
+    return LIVE_WAIT if is_live else "waiting for Kafka"
 
 
 def _begin_span(kind: SpanKind, name: str) -> Span:
@@ -60,6 +65,10 @@ class Tracer:
         # These attempts get into the trace only if they fail.
         self.routine: dict[Attempt, Span] = {}
         self.wait: Span | None = None
+        self.routine_failures = 0
+        self.live_waits = 0
+        # Since this time, a broadcast has not been waiting for what `wait` says.
+        self.outdated_since: float | None = None
         self.has_changed = False
         # The time tells the pages of two drivers apart, even if they have the same generation.
         self.created_unix_ms = read_unix_ms()
@@ -77,6 +86,9 @@ class Tracer:
     def end_attempt(self, attempt: Attempt, outcome: Outcome, elapsed_s: float) -> None:
         routine_span = self.routine.pop(attempt, None)
         if routine_span and outcome["state"] in ("done", "cancelled"):
+            return
+        self.routine_failures += bool(routine_span)
+        if routine_span and self.routine_failures > MAX_ROUTINE_FAILURES:
             return
 
         span = routine_span or self.running.pop(attempt)
@@ -100,14 +112,32 @@ class Tracer:
         if span := self.running.pop(attempt, None):
             self._end(span, "cancelled", read_unix_ms())
 
-    def set_wait(self, name: str | None) -> None:
-        """Notes what the job waits for from now on, if anything."""
+    def set_wait(self, name: str | None, age_s: float = 0) -> None:
+        """Notes what the job has been waiting for since `age_s` ago, if anything."""
+        since_unix_ms = read_unix_ms() - round(1000 * age_s)
         if self.wait and self.wait["name"] != name:
-            self._end(self.wait, "done", read_unix_ms())
+            self._end(self.wait, "done", max(since_unix_ms, self.wait["start_unix_ms"]))
             self.wait = None
         if name and not self.wait:
-            self.wait = _begin_span("wait", name)
+            self.wait = {**_begin_span("wait", name), "start_unix_ms": since_unix_ms}
             self.has_changed = True
+
+    def set_live_wait(self, name: str | None, now: float) -> None:
+        """Like `set_wait`, but ignores brief changes. It never blames the stream for long."""
+        if not self.wait or self.wait["name"] == name:
+            self.outdated_since = None
+            self.set_wait(name)
+            return
+
+        if self.outdated_since is None:
+            self.outdated_since = now
+        age_s = now - self.outdated_since
+        is_calm = self.wait["name"] == LIVE_WAIT
+        doublings = 0 if is_calm else self.live_waits // LIVE_WAITS_PER_DOUBLING
+        if age_s >= MIN_LIVE_WAIT_S * 2**doublings:
+            self.live_waits += 1
+            self.outdated_since = None
+            self.set_wait(name, age_s)
 
     async def save(self, store: Store, job_id: str) -> None:
         """Writes what has changed. Raises Interrupted, after which it can be called again."""

@@ -11,7 +11,6 @@ from vpdriver.storage.records import (
 )
 
 START = ArchivePosition(part=0, segment=0, time_s=0, unix_ms=0, bytes=[])
-EMPTY_ARCHIVE = ArchiveEnds(video=START, rows=START)
 # One round repairs all segments of a part, unless the damage goes on.
 MAX_REPAIR_ROUNDS = 4
 
@@ -27,29 +26,27 @@ class Archiver:
         # These are the names of `pack` or of its repairs, while they are not done.
         self.unfinished: set[str] = set()
         self.repair_rounds = 0
-        # An export sets this, so that the next part does not wait until it is full.
-        self.is_urgent = False
-        # Packing this range has not moved the position, because all its records are lost.
-        self.futile_range: PackRange | None = None
+        # An export sets this, so that the segments before it do not wait until their part is full.
+        self.urgent_end = 0
 
     def begin_if_due(
         self, series: Series, end_segment: int, end_s: float, is_last: bool
     ) -> list[Task]:
         """Takes how far the series can be packed, and returns the tasks to run."""
         start = self.ends[series]
-        next_range = PackRange(series=series, start=start, end_segment=end_segment, is_last=is_last)
-        has_segments = end_segment > start["segment"] and next_range != self.futile_range
+        has_segments = end_segment > start["segment"]
         is_full = end_s - start["time_s"] >= self.part_s
-        is_urgent = self.is_urgent and series == "video"
+        is_urgent = series == "video" and start["segment"] < self.urgent_end <= end_segment
         if self.range or not has_segments or not (is_full or is_last or is_urgent):
             return []
 
-        self.range = next_range
-        self.is_urgent = False
+        self.range = PackRange(series=series, start=start, end_segment=end_segment, end_s=end_s)
         return self._expect([PACK_TASK])
 
-    def describe_range(self) -> PackRange | None:
-        return {**self.range, "repairs_empty": not self.repair_rounds} if self.range else None
+    def note_end(self, series: Series, position: ArchivePosition) -> None:
+        # Claims refer to the old record, so it must not change.
+        self.ends = self.ends.copy()
+        self.ends[series] = position
 
     def complete(self, task_name: str, outcome: Outcome) -> list[Task]:
         """Takes the outcome of a task that is done, and returns the tasks to run next."""
@@ -57,17 +54,14 @@ class Archiver:
         if task_name != PACK_TASK["name"]:
             return [] if self.unfinished else self._expect([PACK_TASK])
 
+        assert self.range
         position = outcome.get("archive")
-        if not position:
+        if not position or position["segment"] <= self.range["start"]["segment"]:
             self.repair_rounds += 1
             repairs = [task for stage in outcome["stages"] for task in stage]
             return self._expect(repairs or [PACK_TASK])
 
-        assert self.range
-        if position == self.range["start"]:
-            self.futile_range = self.range
-        self.ends = self.ends.copy()
-        self.ends[self.range["series"]] = position
+        self.note_end(self.range["series"], position)
         self.range = None
         self.repair_rounds = 0
         return []

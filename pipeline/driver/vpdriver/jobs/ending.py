@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from vpdriver.storage.records import Finished, JobResult, JobWarning, ReasonCode, State
+from vpdriver.storage.records import Finished, JobResult, JobWarning, Joined, ReasonCode, State
 
 
 @dataclass(frozen=True)
@@ -20,7 +20,21 @@ class Ending:
     def from_finished(finished: Finished) -> Ending:
         return Ending("done", summarize_warnings(finished), finished)
 
-    def merge(self, early_result: Finished | None) -> Ending:
+    def merge(self, early_result: Finished | None, joined: Joined | None) -> Ending:
+        """Adds the outputs that the job has made earlier, which stay however it ends."""
+        ending = self._add_early_result(early_result)
+        if not joined:
+            return ending
+        if ending.finished:
+            return Ending.from_finished(add_joined(ending.finished, joined))
+        if not joined["finished"]["outputs"]:
+            return ending
+
+        message = f"The recipe's other outputs are missing. {ending.reason}"
+        rest = Finished(outputs=[], warnings=[JobWarning(code="not_recorded", message=message)])
+        return Ending.from_finished(add_joined(rest, joined))
+
+    def _add_early_result(self, early_result: Finished | None) -> Ending:
         """Combines this ending with the outputs that were published before the captions.
 
         If there are such outputs, the job is done however its captions have ended, and their
@@ -66,6 +80,23 @@ class Ending:
 
 
 CANCELLED = Ending("cancelled", "The job was cancelled.")
+
+
+def add_joined(finished: Finished, joined: Joined | None) -> Finished:
+    """Adds what joining has made. An early result that comes from a claim has it already."""
+    if not joined:
+        return finished
+
+    earlier = joined["finished"]
+    outputs = {output["name"]: output for output in earlier["outputs"] + finished["outputs"]}
+    warnings = [warning for warning in finished["warnings"] if warning not in earlier["warnings"]]
+    total = finished.copy()
+    total["outputs"] = [outputs[name] for name in sorted(outputs)]
+    total["warnings"] = earlier["warnings"] + warnings
+    if earlier["outputs"]:
+        total["video"] = earlier.get("video") or finished.get("video")
+        total["audio"] = earlier.get("audio") or finished.get("audio")
+    return total
 
 
 def summarize_warnings(finished: Finished) -> str | None:

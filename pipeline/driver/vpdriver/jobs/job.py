@@ -5,7 +5,8 @@ A job runs in stages, and a stage begins when all tasks of the previous one are 
     the stages of upload.py or broadcast.py ──> assemble ──> follow-up stages ──> ending
 
 Any task's outcome can add follow-up stages. An outcome with `finished` ends the job, unless it also
-adds stages: then the video is published early, and those stages generate its captions.
+adds stages: then the video is published early, and those stages generate its captions. After an
+outcome with `sequel`, a recording or an export is loaded again, as the job of an upload.
 """
 
 from collections import Counter, deque
@@ -27,7 +28,7 @@ from vpdriver.storage.records import (
     TaskState,
 )
 
-from .ending import CANCELLED, Ending, summarize_warnings
+from .ending import CANCELLED, Ending, add_joined, summarize_warnings
 from .stalls import Stall
 
 # In these states the worker's reason is technical, so it is wrapped in a sentence for the user.
@@ -106,16 +107,14 @@ class Attempt:
 class Job:
     """A job that has a plan and is not over. All times are monotonic seconds."""
 
-    # A block is lost if Kafka has nothing more to deliver this long after it was first missed.
-    block_grace_s: float
-    # While Kafka is unavailable, tasks start without a block that has been missing for this long.
-    block_timeout_s: float
     # A retry waits this long for a core on a worker on which the task has not failed.
     retry_patience_s: float
     # Only a broadcast sets this, because its live tasks can then be arbitrarily slow.
     has_transform = False
     # Only a broadcast sets this, because its rows have tasks of their own.
     has_rows = False
+    # Only a broadcast and an export set this.
+    may_have_sequel = False
 
     def __init__(self, plan: Plan, now: float) -> None:
         """The constructor of a subclass must then begin the first stage."""
@@ -129,10 +128,9 @@ class Job:
         # Both are indexed by the task's name. A straggler has two running attempts.
         self.running: dict[str, list[Attempt]] = {}
         self.attempt_counts: Counter[str] = Counter()
+        # These tasks of a broadcast have failed too often, and must leave black frames or a gap.
+        self.given_up: set[str] = set()
 
-        self.arrived_blocks: set[int] = set()
-        # This says when each of `missing_blocks` was first missed.
-        self.missed_at: dict[int, float] = {}
         self.no_progress_since = now
         self.consecutive_failures = 0
         # This is set once a task had to leave a quarantined worker.
@@ -149,6 +147,8 @@ class Job:
         self.unchunked_reason: str | None = None
         # While the captions are generated, this holds all other outputs.
         self.early_result: Finished | None = None
+        # This says that `plan` has gained `joined`, which the supervisor must write to S3.
+        self.has_sequel = False
         self.ending: Ending | None = None
 
     # Stages
@@ -176,7 +176,7 @@ class Job:
     @property
     def is_halted(self) -> bool:
         """No task may start or end while a decision waits to be written to S3."""
-        return self.ending is not None
+        return self.ending is not None or self.has_sequel
 
     # Outcomes
 
@@ -194,6 +194,11 @@ class Job:
             self.ending = CANCELLED
         elif finished and not outcome["stages"]:
             self.ending = Ending.from_finished(finished)
+        elif (sequel := outcome.get("sequel")) and self.may_have_sequel:
+            # A plan without a duration is one that the workers must still complete.
+            spec = sequel["spec"]
+            self.plan = {**self.plan, "joined": sequel["joined"], "spec": spec, "duration_s": None}
+            self.has_sequel = True
         else:
             self._complete_task(task_name, outcome, now)
 
@@ -238,37 +243,19 @@ class Job:
         message = FAILURE_MESSAGES.get(state, "{}").format(reason)
         self.ending = Ending.from_failure(FAILURE_CODES.get(state, "bug"), message)
 
-    # Input
-
-    def add_blocks(self, numbers: set[int]) -> None:
-        # The others are only late if the first one arrives, whereas later ones overtake a lost one.
-        if min(self.missed_at, default=None) in numbers:
-            self.missed_at.clear()
-        self.arrived_blocks |= numbers
-
-    def find_lost_blocks(self, drained_at: float, now: float) -> set[int]:
-        """`arrived_blocks` must have every block that Kafka has delivered up to `drained_at`."""
-        self.missed_at = {number: self.missed_at.get(number, now) for number in self.missing_blocks}
-        limit = max(drained_at - self.block_grace_s, now - self.block_timeout_s)
-        return {number for number, missed_at in self.missed_at.items() if missed_at <= limit}
-
-    def give_up_blocks(self, numbers: set[int]) -> None:
-        """Lets the pending tasks start without these blocks."""
-        raise NotImplementedError
+    # Scheduling
 
     @property
-    def missing_blocks(self) -> set[int]:
-        needed = {block for task in self.pending.values() for block in task["blocks"]}
-        return needed - self.arrived_blocks
+    def needs_worker(self) -> bool:
+        """This is false for a broadcast that live ingest records and plays by itself."""
+        return True
 
     @property
     def waits_for_blocks(self) -> bool:
-        return not all(self._has_input(task) for task in self.pending.values())
+        return False
 
     def _has_input(self, task: Task) -> bool:
-        return self.arrived_blocks.issuperset(task["blocks"])
-
-    # Scheduling
+        return True
 
     def find_runnable(self) -> Iterator[Task]:
         """Yields the tasks that can start, in order."""
@@ -339,9 +326,9 @@ class Job:
         """Whether the rows of this broadcast must wait for those of others."""
         return False
 
-    def count_dropped_renditions(self, task_name: str) -> int:
-        """Returns how many of the largest renditions this task leaves out."""
-        return 0
+    def choose_first_rendition(self, task_name: str) -> int | None:
+        """Returns the largest disposable rendition that this task must encode, if it is live."""
+        return None
 
     def find_pack_range(self, task_name: str) -> PackRange | None:
         return None
@@ -365,11 +352,7 @@ class Job:
         """Estimates how many more tasks the job gets once its trial or its indexing has ended."""
         return 0
 
-    def estimate_rows_s(self, horizon_s: float) -> float:
-        """Estimates the CPU seconds of the rows that a broadcast needs within the horizon."""
-        return 0
-
-    def estimate_live_cores(self, now: float) -> float:
+    def estimate_live_cores(self, now: float) -> int:
         """Estimates how many cores the job needs continuously to keep up with its input."""
         return 0
 
@@ -389,7 +372,11 @@ class Job:
         """What the operator must know, however the job's tasks progress."""
         return None
 
-    def note_claim_written(self, claim: JobResult) -> None:
+    def is_claim_due(self, claim: JobResult, now: float) -> bool:
+        """Whether this claim is worth a write, provided that it has changed."""
+        return True
+
+    def note_claim_written(self, claim: JobResult, now: float) -> None:
         """Notes that a new driver would continue from this claim."""
 
     def has_urgent_update(self, claim: JobResult) -> bool:
@@ -401,8 +388,9 @@ class Job:
         if self.early_result:
             # Beside outputs, the reason is a warning about them, so no stall may replace it.
             claim = build_claim(self.id, generation, stall=None)
-            claim["reason"] = summarize_warnings(self.early_result)
-            return {**claim, **self.early_result, "progress": self.progress or 0.0}
+            finished = add_joined(self.early_result, self.plan.get("joined"))
+            claim["reason"] = summarize_warnings(finished)
+            return {**claim, **finished, "progress": self.progress or 0.0}
 
         claim = build_claim(self.id, generation, stall)
         if self.progress is not None:

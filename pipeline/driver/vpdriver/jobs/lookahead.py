@@ -2,15 +2,10 @@
 
 from dataclasses import dataclass
 
-from vpdriver.storage.records import Durations, Segment, Task
+from vpdriver.storage.records import Segment, Task
 
 # A task waits at most so much longer if the frames are sparse (`MAX_SPARSE_REACH_S` in vp-media).
 MAX_SPARSE_WAIT_S = 60.0
-
-
-def is_final(durations: Durations) -> bool:
-    """The final segment of a broadcast is the only one without video."""
-    return not durations["video_s"]
 
 
 @dataclass
@@ -34,20 +29,13 @@ class Lookahead:
         self.held: dict[str, HeldTask] = {}
 
     def add(self, segment: Segment, task: Task | None) -> list[Task]:
-        """Takes the next segment with its task, and returns the tasks that need no further one.
-
-        These also wait for the blocks of the later segments.
-        """
+        """Takes the next segment with its task, and returns the tasks that need no further one."""
         for held in self.held.values():
-            blocks = dict.fromkeys([*held.task["blocks"], *segment["task"]["blocks"]])
-            held.task = {**held.task, "blocks": list(blocks)}
-            held.missing_s -= segment["durations"]["video_s"]
-            held.missing_frames -= segment.get("frames", 0)
+            held.missing_s -= segment["duration_s"]
+            held.missing_frames -= segment["frames"]
         if task:
             self.held[task["name"]] = HeldTask(task, self.span_s, self.frames)
 
-        if is_final(segment["durations"]):
-            return self.release_all()
         ready = [name for name, held in self.held.items() if held.is_ready]
         return [self.held.pop(name).task for name in ready]
 

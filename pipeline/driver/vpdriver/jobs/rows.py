@@ -1,4 +1,4 @@
-"""The rows of a broadcast. Their tasks are never skipped, so they can lag far behind the video."""
+"""The rows of a broadcast. They are skipped only if their input is gone, so they can lag far."""
 
 import math
 
@@ -12,19 +12,15 @@ MAX_OPEN_SEGMENTS = 128
 
 
 class LiveRows:
-    def __init__(self, lookahead: Lookahead, published: RowsProgress | None) -> None:
-        """`published` is from the previous driver's claim, after which this continues."""
-        published = published or RowsProgress(end=0, end_s=0, lag_s=0)
+    def __init__(self, lookahead: Lookahead, end: int, end_s: float) -> None:
+        """It begins with the segment `end`, which begins at `end_s`."""
         self.lookahead = lookahead
-        # All segments before this number have their rows.
-        self.end = published["end"]
-        self.end_s = published["end_s"]
-        self.received_s = self.end_s + published["lag_s"]
-
-        # These segments follow `end`, with None for a lost one.
-        # The names are those of their tasks that are not done.
-        self.open_segments: list[Segment | None] = []
-        self.unfinished: set[str] = set()
+        self.next_number = end
+        # This is where the added segments end. It passes missing ones only together with a later
+        # segment, because their durations are unknown.
+        self.added_end = (end, end_s)
+        # These are the segments whose tasks are not done, oldest first, by the tasks' names.
+        self.unfinished: dict[str, Segment] = {}
         self.newest_task: Task | None = None
 
         # These sums calibrate the estimates, which know nothing about the function.
@@ -34,42 +30,25 @@ class LiveRows:
         self.latest_spent_s = math.inf
 
     @property
-    def wanted_number(self) -> int | None:
-        """The number of the segment to add next, or None if there is no room for it."""
+    def has_room(self) -> bool:
         # A task that is held back needs later segments, so it must not keep them out.
-        released_segments = len(self.open_segments) - len(self.lookahead.held)
-        has_room = released_segments < MAX_OPEN_SEGMENTS
-        return self.end + len(self.open_segments) if has_room else None
+        return len(self.unfinished) - len(self.lookahead.held) < MAX_OPEN_SEGMENTS
 
-    def note_arrival(self, segment: Segment) -> None:
-        self.received_s = max(self.received_s, compute_end_s(segment))
-
-    def add_segment(self, segment: Segment | None) -> list[Task]:
-        """Adds the segment with the `wanted_number`, and returns the tasks that can now run."""
-        task = segment.get("rows") if segment else None
+    def add_segment(self, segment: Segment) -> list[Task]:
+        """Adds the segment `next_number`, and returns the tasks that can now run."""
+        task = segment.get("rows")
         if task:
-            self.unfinished.add(task["name"])
+            self.unfinished[task["name"]] = segment
             self.newest_task = task
-        self.open_segments.append(segment)
-        self._advance()
-        return self.lookahead.add(segment, task) if segment else []
+        self.next_number += 1
+        self.added_end = (self.next_number, segment["start_s"] + segment["duration_s"])
+        return self.lookahead.add(segment, task)
 
     def complete(self, task: Task, spent_s: float) -> None:
         self.latest_spent_s = spent_s
         self.actual_s += spent_s
         self.estimated_s += task["cost_s"]
-        self.unfinished.remove(task["name"])
-        self._advance()
-
-    def _advance(self) -> None:
-        while self.open_segments:
-            segment = self.open_segments[0]
-            task = segment.get("rows") if segment else None
-            if task and task["name"] in self.unfinished:
-                return
-            del self.open_segments[0]
-            self.end_s = compute_end_s(segment) if segment else self.end_s
-            self.end += 1
+        del self.unfinished[task["name"]]
 
     def estimate_cost_s(self, task: Task | None = None) -> float:
         """Estimates the CPU time of a task, by default of the newest."""
@@ -77,10 +56,7 @@ class LiveRows:
         calibration = self.actual_s / self.estimated_s if self.estimated_s else 1
         return task["cost_s"] * calibration if task else 0
 
-    def to_progress(self) -> RowsProgress:
-        lag_s = max(0.0, self.received_s - self.end_s)
-        return RowsProgress(end=self.end, end_s=self.end_s, lag_s=lag_s)
-
-
-def compute_end_s(segment: Segment) -> float:
-    return segment["task"]["start_s"] + segment["durations"]["video_s"]
+    def to_progress(self, received_s: float) -> RowsProgress:
+        oldest = next(iter(self.unfinished.values()), None)
+        end, end_s = (oldest["number"], oldest["start_s"]) if oldest else self.added_end
+        return RowsProgress(end=end, end_s=end_s, lag_s=max(0.0, received_s - end_s))

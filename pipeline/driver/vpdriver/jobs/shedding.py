@@ -1,4 +1,4 @@
-"""Drops a broadcast's largest renditions while the workers cannot keep up, and brings them back."""
+"""Drops the larger disposable renditions while the workers cannot keep up, and restores them."""
 
 from collections import deque
 
@@ -13,22 +13,17 @@ MAX_WAIT_S = 3600.0
 
 
 class Shedding:
-    def __init__(self, renditions: int, dropped: int, now: float) -> None:
-        self.renditions = renditions
+    def __init__(self, dropped: int, now: float) -> None:
         # New tasks leave out so many renditions.
         self.dropped = dropped
-        # Viewers are not offered so many, because a segment in their window lacks them.
-        self.hidden = dropped
-        # The segments from this number on have all renditions that are not dropped.
-        self.complete_from = 0
-
         self.recent_delays_s: deque[float] = deque(maxlen=BEHIND_TASKS)
         self.calm_since = now
         self.restored_at: float | None = None
         self.wait_s = FIRST_WAIT_S
 
-    def note_delay(self, delay_s: float, next_segment: int, now: float) -> None:
-        """Takes the delay after a task. No segment from `next_segment` on has started yet."""
+    def note_delay(self, delay_s: float, max_dropped: int, now: float) -> None:
+        """Takes the delay after a task."""
+        self.dropped = min(self.dropped, max_dropped)
         delays_s = self.recent_delays_s
         delays_s.append(delay_s)
         is_behind = len(delays_s) == BEHIND_TASKS and min(delays_s) > BEHIND_S
@@ -36,22 +31,16 @@ class Shedding:
 
         if delay_s > CAUGHT_UP_S:
             self.calm_since = now
-        if is_behind and is_getting_worse and self.dropped + 1 < self.renditions:
+        if is_behind and is_getting_worse and self.dropped < max_dropped:
             self._drop(now)
         elif self.dropped and now - self.calm_since >= self.wait_s:
             self.dropped -= 1
-            self.complete_from = next_segment
             self.calm_since = now
             self.restored_at = now
 
     def _drop(self, now: float) -> None:
         self.dropped += 1
-        self.hidden = max(self.hidden, self.dropped)
         self.recent_delays_s.clear()
 
         is_relapse = self.restored_at is not None and now - self.restored_at < MAX_WAIT_S
         self.wait_s = min(2 * self.wait_s, MAX_WAIT_S) if is_relapse else FIRST_WAIT_S
-
-    def note_window(self, first_segment: int) -> None:
-        if first_segment >= self.complete_from:
-            self.hidden = self.dropped

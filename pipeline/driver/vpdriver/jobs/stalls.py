@@ -63,16 +63,22 @@ QUOTA_LOW = Stall(
 )
 ARCHIVE_LAGS = Stall(
     None,
-    "Its archive or its rows are over ten minutes behind, so temporary files pile up. Allow more"
-    " workers, or use a lighter recipe.",
+    "Its rows or its transform are over ten minutes behind, and get gaps once their input is gone."
+    " Allow more workers, or use a lighter recipe.",
     visible_after_s=math.inf,
     alarm_after_s=0,
+)
+# This is never an alarm, because the broadcast raises its own.
+TRANSFORM_LAGS = Stall(
+    "queued",
+    "The workers have not yet applied the stream's transform to all video of this interval.",
+    visible_after_s=10,
 )
 
 
 def describe_held(cause: str) -> Stall:
     message = (
-        f"The broadcast cannot be archived or recorded: {cause.rstrip('.')}. Nothing is deleted."
+        f"The broadcast cannot be archived or recorded: {cause.rstrip('.')}."
         " It is tried again every ten minutes, and when the job is retried."
     )
     return Stall("held", message, visible_after_s=0, alarm_after_s=0)

@@ -26,8 +26,10 @@ def is_short(plan: Plan) -> bool:
 
 
 class UploadJob(Job):
-    # The Lambda sends the blocks only after the plan is written.
+    # A block is lost if Kafka has nothing more to deliver this long after it was first missed. The
+    # Lambda sends the blocks only after the plan is written.
     block_grace_s = 10.0
+    # While Kafka is unavailable, tasks start without a block that has been missing for this long.
     # The first batch of a new driver has taken over a minute on a busy machine.
     block_timeout_s = 120.0
     retry_patience_s = 30.0
@@ -44,6 +46,9 @@ class UploadJob(Job):
         self.requested_fallback: Fallback | None = None
         # Without hashes, Kafka carries only a reference, for which no task needs to wait.
         self.bypasses_kafka = not plan["input"].get("block_sha256")
+        self.arrived_blocks: set[int] = set()
+        # This says when each block that a task lacks was first missed.
+        self.missed_at: dict[int, float] = {}
 
         indexing = tasks.get("indexing", [])
         if has_fallen_back:
@@ -140,12 +145,26 @@ class UploadJob(Job):
         self.planned_stages.clear()
         self._begin_stage(Stage.UNCHUNKED, [self.tasks["unchunked"]])
 
-    def give_up_blocks(self, numbers: set[int]) -> None:
-        """No later stage waits for blocks either, because tasks can read the upload instead."""
-        self.bypasses_kafka = True
+    def add_blocks(self, numbers: set[int]) -> None:
+        # The others are only late if the first one arrives, whereas later ones overtake a lost one.
+        if min(self.missed_at, default=None) in numbers:
+            self.missed_at.clear()
+        self.arrived_blocks |= numbers
+
+    def has_lost_blocks(self, drained_at: float, now: float) -> bool:
+        """`arrived_blocks` must have every block that Kafka has delivered up to `drained_at`."""
+        needed = {block for task in self.pending.values() for block in task["blocks"]}
+        missing = needed - self.arrived_blocks
+        self.missed_at = {number: self.missed_at.get(number, now) for number in missing}
+        limit = max(drained_at - self.block_grace_s, now - self.block_timeout_s)
+        return any(missed_at <= limit for missed_at in self.missed_at.values())
+
+    @property
+    def waits_for_blocks(self) -> bool:
+        return not all(self._has_input(task) for task in self.pending.values())
 
     def _has_input(self, task: Task) -> bool:
-        return self.bypasses_kafka or super()._has_input(task)
+        return self.bypasses_kafka or self.arrived_blocks.issuperset(task["blocks"])
 
     @property
     def unfinished(self) -> dict[str, Task]:

@@ -48,7 +48,7 @@ def decode(
 
     if numbers["length"] == 0:
         return None
-    # The record of a large upload or of a batch's video has no value. It only announces the job.
+    # A record without a value only announces a large upload, a batch's video or a live segment.
     if value and (len(value) != numbers["length"] or len(value) > MAX_VALUE_BYTES):
         return None
     return Block(key.decode(), numbers["block"])

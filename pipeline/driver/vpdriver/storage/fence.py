@@ -10,7 +10,7 @@ from vpdriver.common.errors import Fenced
 
 from . import keys, validation
 from .objects import Store, to_json
-from .records import CheckpointOwner, JobResult
+from .records import CheckpointOwner, JobResult, Live
 
 ROOT = "driver/checkpoints/"
 
@@ -40,6 +40,15 @@ def write(store: Store, result: JobResult, etag: str | None) -> str | None:
             validation.report_discarded(key, fault)
         elif stored["state"] != "processing":
             return None
+    return new_etag
+
+
+def write_window(store: Store, job_id: str, window: Live, generation: int, etag: str | None) -> str:
+    """Like `write`, but a window names no generation, so each conflict needs a `check`."""
+    key = keys.window(job_id)
+    while not (new_etag := store.swap(key, window, etag)):
+        _, etag = store.get_json(key)
+        check(store, generation)
     return new_etag
 
 

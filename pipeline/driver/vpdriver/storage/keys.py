@@ -108,9 +108,24 @@ def broadcasts(owner: str, stream: str) -> str:
     return f"streams/{owner}/{stream}/"
 
 
+# A marker that keeps the retention away from what an export needs, from this time on.
+def export(owner: str, stream: str, from_unix_ms: str, job: str) -> str:
+    return f"exports/{owner}/{stream}/{from_unix_ms}-{job}"
+
+
 # The prefix of a broadcast's archive.
 def archive(job: str) -> str:
     return f"archive/{job}/"
+
+
+# Holds a `Segment` that may be served. `number` has nine digits.
+def segment(job: str, number: str) -> str:
+    return f"archive/{job}/segments/{number}"
+
+
+# Holds a `Segment` that only functions may see, for at most an hour.
+def original(job: str, number: str) -> str:
+    return f"originals/{job}/{number}"
 
 
 # Holds an `ArchivePart`. `part` has nine digits.
@@ -118,7 +133,7 @@ def archive_part(job: str, series: str, part: str) -> str:
     return f"archive/{job}/parts/{series}/{part}"
 
 
-# Holds a track of a part, or the record from which files are assembled.
+# Holds the record from which files are assembled, or a track of format version 0.
 def archived_video(job: str, name: str) -> str:
     return f"archive/{job}/video/{name}"
 
@@ -203,9 +218,14 @@ def trace_page(job: str, page: str) -> str:
     return f"work/{job}/trace/{page}"
 
 
-# Holds a `Segment` of a broadcast. They are numbered from 0, and deleted once archived.
-def segment(job: str, number: str) -> str:
-    return f"work/{job}/segments/{number}"
+# Holds the `Live` window of a broadcast, once one of its segments has had a task.
+def window(job: str) -> str:
+    return f"work/{job}/window.json"
+
+
+# Holds the MP4 to which a recording or an export applies its recipe.
+def joined(job: str) -> str:
+    return f"work/{job}/joined.mp4"
 
 
 # Holds a `Batch`.
@@ -253,7 +273,7 @@ def batch_cancel(batch: str) -> str:
     return f"batch-state/{batch}/cancel"
 
 
-# Holds the `Reference` of a batch's job until that has ended, or an import's `Submitted`.
+# Holds the `Reference` of a batch's job until that has ended, or else a `Submitted`.
 def reference(job: str) -> str:
     return f"references/{job}"
 

@@ -87,16 +87,25 @@ class Store:
             return bytes(response.bytes()), etag
         return None
 
+    def get_start(self, key: str, max_bytes: int) -> bytes | None:
+        """Returns the object's first bytes, or None if it does not exist."""
+        with self._request("get", key, FileNotFoundError) as client:
+            try:
+                return bytes(client.get(key, options={"range": (0, max_bytes)}).bytes())
+            except exceptions.GenericError:
+                # S3 refuses every range of an empty object.
+                if client.head(key)["size"]:
+                    raise
+                return b""
+        return None
+
     def get_json(self, key: str) -> tuple[Any, str | None]:
         """Returns the parsed object and its ETag.
 
         Both are None if the object does not exist, and only the value if it is not JSON.
         """
         body, etag = self.get(key) or (b"", None)
-        try:
-            return json.loads(body), etag
-        except ValueError, RecursionError:
-            return None, etag
+        return parse_json(body), etag
 
     def exists(self, key: str) -> bool:
         with self._request("head", key, FileNotFoundError) as client:
@@ -148,6 +157,14 @@ def _summarize(error: Exception) -> str:
     """obstore repeats each message as a dump of Rust's structures."""
     message, _, _ = str(error).partition("\n\nDebug source:")
     return message
+
+
+def parse_json(body: bytes) -> Any:
+    """Returns None if the bytes are not JSON."""
+    try:
+        return json.loads(body)
+    except ValueError, RecursionError:
+        return None
 
 
 def to_json(value: object) -> bytes:

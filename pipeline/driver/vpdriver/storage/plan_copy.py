@@ -1,4 +1,4 @@
-"""Keeps a second copy of a broadcast's plan, because nobody can send its video again."""
+"""Keeps a second copy of a plan that cannot be made again: a broadcast's, or one with `joined`."""
 
 from vpdriver.common import events
 from vpdriver.common.errors import Damaged
@@ -10,6 +10,12 @@ from .records import Plan
 
 def save(store: Store, plan: Plan) -> None:
     store.put(keys.plan_copy(plan["job"]), to_json(plan))
+
+
+def read_either(store: Store, job_id: str) -> Plan | None:
+    """Returns the job's plan, or else its copy."""
+    plan = validation.read_or_discard(store, keys.plan(job_id), Plan)
+    return plan or validation.read_or_discard(store, keys.plan_copy(job_id), Plan)
 
 
 def restore(store: Store, job_id: str, damage: Damaged) -> bool:

@@ -3,7 +3,7 @@
 from typing import Literal, NotRequired, TypedDict, final
 
 
-# Where each series ends. The rows are never ahead of the video.
+# Where each series ends. Live ingest can have written further parts of the video.
 @final
 class ArchiveEnds(TypedDict):
     rows: ArchivePosition
@@ -15,11 +15,13 @@ class ArchiveEnds(TypedDict):
 class ArchivePart(TypedDict):
     audio: NotRequired[ArchivedTrack | None]
     end: ArchivePosition
+    # The `format` of all its segments.
+    format: NotRequired[int]
     start: ArchivePosition
     start_unix_ms: int
     # The names of its files begin with this: its number, and a hash of its content.
     stem: str
-    # The largest rendition, if the part has recorded video.
+    # The rendition `v0`, if the part has recorded video.
     video: NotRequired[ArchivedTrack | None]
 
 
@@ -42,13 +44,18 @@ class ArchivePosition(TypedDict):
 class ArchivedSegment(TypedDict):
     bytes: int
     duration_s: float
+    place: NotRequired[SegmentPlace | None]
     # When its video has begun.
     unix_ms: int
 
 
-# One file, which has an initialization segment and then the media segments.
+# In format version 0 a track is one file, in which the media segments follow an initialization
+# segment. Since then, each segment has a `place`.
 @final
 class ArchivedTrack(TypedDict):
+    # The name in HLS's `CODECS`, if vp knows it.
+    codec: NotRequired[str | None]
+    # The initialization segment precedes the first media segment.
     init_bytes: int
     segments: list[ArchivedSegment]
 
@@ -73,16 +80,6 @@ class BrokerList(TypedDict):
 class CheckpointOwner(TypedDict):
     generation: int
     holder: str
-
-
-# The durations of a segment's tracks, which differ because video and audio frames do not align.
-@final
-class Durations(TypedDict):
-    audio_s: float
-    # Copied video has needed the same initialization segment since the segment with this number.
-    format: NotRequired[int]
-    # This is 0 in the last segment of a broadcast, which has only audio.
-    video_s: float
 
 
 # A run of a task that has ended without a result.
@@ -159,6 +156,15 @@ class JobWarning(TypedDict):
     message: str
 
 
+# What joining a range of an archive has made.
+@final
+class Joined(TypedDict):
+    # The plain copies and the rows, which belong to the result however the recipe ends.
+    finished: Finished
+    # The intermediate file to which the recipe is applied.
+    upload: PlannedUpload
+
+
 # The record `driver/offsets.json`, from which a new driver goes on reading Kafka.
 @final
 class KafkaOffsets(TypedDict):
@@ -166,21 +172,22 @@ class KafkaOffsets(TypedDict):
     offsets: list[int]
 
 
-# The sliding window of a broadcast, from which the web app writes its media playlists.
+# The segments whose tasks the driver has done or skipped. The record `window.json` follows each
+# segment, whereas `result.json` gets a copy only about once a minute.
 @final
 class Live(TypedDict):
-    # How many of the largest renditions are left out, because the workers cannot keep up.
+    # How many of the larger renditions are left out, because the workers cannot keep up.
     dropped_renditions: int
     # Where the window ends on the timeline.
     end_s: NotRequired[float]
-    # The media sequence number of the first segment.
+    # The number of the first segment.
     first: int
     # Sentences for the user.
     notes: list[str]
     # Only a broadcast whose recipe has rows has this.
     rows: NotRequired[RowsProgress | None]
-    # The newest transcoded segments, oldest first.
-    segments: list[Durations]
+    # The newest segments, oldest first.
+    segments: list[WindowSegment]
 
 
 # A directory in S3.
@@ -206,6 +213,9 @@ class Outcome(TypedDict):
     # Why the task is not done. For `failed`, `fatal`, `crashed` and `hung`, users read it. A
     # live task that is done says here why its function has failed.
     reason: NotRequired[str | None]
+    # A recording or an export sets this instead of `finished` if its recipe has further outputs.
+    # It has then written `tasks.json`.
+    sequel: NotRequired[Sequel | None]
     # The wall-clock time that the task took.
     spent_s: float
     # Further tasks that the job needs. Each stage begins when the one before is done.
@@ -235,15 +245,13 @@ class Output(TypedDict):
     sha256: str
 
 
-# The segments from which a `pack` task makes the next part. The driver is done with all of them.
+# The next part begins at `start`, and ends when it is full or at `end_segment`.
 @final
 class PackRange(TypedDict):
+    # Where that segment begins on the timeline.
+    end_s: float
     # This is exclusive.
     end_segment: int
-    # Whether the broadcast has no further segment.
-    is_last: bool
-    # Whether a segment that was left empty gets another attempt, as each does once.
-    repairs_empty: NotRequired[bool]
     series: Series
     start: ArchivePosition
 
@@ -266,6 +274,8 @@ class Plan(TypedDict):
     duration_s: NotRequired[float | None]
     input: PlannedInput
     job: JobId
+    # A recording or an export gets this once its segments are joined, if it has further outputs.
+    joined: NotRequired[Joined | None]
     # The outputs are in the order of the recipe.
     outputs: list[PlannedOutput]
     owner: str
@@ -289,15 +299,15 @@ class PlannedBatch(TypedDict):
 # A broadcast, whose tasks arrive one by one in `Segment` records.
 @final
 class PlannedBroadcast(TypedDict):
-    # Whether its video goes through an encoder, so that it needs cores of its own.
-    is_encoded: NotRequired[bool]
+    # Whether what was sent must not be served or kept, so that its segments are originals.
+    hides_original: NotRequired[bool]
     # Up to this duration it becomes a recording at its end. It is 0 with a retention.
     max_recording_s: NotRequired[float]
-    # A part of its archive lasts about this long. Broadcasts from before archives lack this.
+    # A part of its archive lasts about this long.
     part_s: NotRequired[float]
-    # The number of video renditions, which is 0 if it keeps no video.
+    # The number of video renditions, which is 0 if it keeps no video. `v0` is the archived one.
     renditions: int
-    # This applies once the stream is deleted. Until then, the stream's own does.
+    # This applies unless the stream's retention has been changed since it was created.
     retention: NotRequired[Retention]
     # That video must also have so many frames, which takes longer if they are sparse.
     rows_lookahead_frames: NotRequired[int]
@@ -305,9 +315,13 @@ class PlannedBroadcast(TypedDict):
     rows_lookahead_s: NotRequired[float | None]
     # The id of the owner's stream.
     stream: str
+    # The `EXT-X-TARGETDURATION` of its live playlists. It is 0 in format version 0.
+    target_s: NotRequired[int]
     transform_lookahead_frames: NotRequired[int]
     # With a transform, this much video must follow a segment before it can be encoded.
     transform_lookahead_s: NotRequired[float | None]
+    # The disposable renditions, from `v1` on.
+    variants: NotRequired[list[Variant]]
 
 
 # An interval of a stream's archive.
@@ -350,8 +364,10 @@ class Progress(TypedDict):
 # One line on the standard input of `vp-worker`.
 @final
 class Request(TypedDict):
-    # How many of the largest renditions a live task leaves out.
-    dropped_renditions: NotRequired[int]
+    # A live task encodes the disposable renditions from this one on. Without it, it encodes none.
+    first_rendition: NotRequired[int | None]
+    # Whether the task of a segment has failed too often, and must leave black frames or a gap.
+    is_given_up: NotRequired[bool]
     # Whether the task must fail instead of leaving out a track on which ffmpeg fails.
     needs_all_tracks: NotRequired[bool]
     # The niceness of ffmpeg.
@@ -374,7 +390,7 @@ class Retention(TypedDict):
 # How far the rows of a broadcast are.
 @final
 class RowsProgress(TypedDict):
-    # All segments before the one with this number have their rows.
+    # All segments before the one with this number have their rows, or have lost their input.
     end: int
     # Where those segments end on the timeline.
     end_s: float
@@ -382,21 +398,78 @@ class RowsProgress(TypedDict):
     lag_s: float
 
 
-# One segment of a broadcast. Live ingest writes the record once Kafka has the task's blocks.
+# One segment of a broadcast. Its object consists of this record as one line of JSON, a line that
+# describes its samples, and its tracks.
 @final
 class Segment(TypedDict):
-    durations: Durations
+    # It has none until the publisher has sent audio.
+    audio: NotRequired[SegmentTrack | None]
+    # This is opaque outside Rust.
+    chunk: object
+    # This is 0 in the last segment of a broadcast, which has no tracks.
+    duration_s: float
+    # The largest disposable rendition that viewers need. Larger ones would only repeat `v0`.
+    first_rendition: int
+    # How often the format has changed so far, which is its discontinuity sequence number.
+    format: int
     # How many frames the publisher has sent for it.
-    frames: NotRequired[int]
-    # Whether the owner's quota is full or nearly so.
-    is_quota_low: NotRequired[bool]
-    # Whether its video is archived, which it is not while the owner's quota is full.
-    is_recorded: NotRequired[bool]
+    frames: int
+    # Whether the video has had CEA-608 captions in this format.
+    has_closed_captions: bool
+    # Whether viewers get its video as the rendition `v0`.
+    is_playable: bool
+    # Whether the owner's quota is about to stop the recording, or has done so.
+    is_quota_low: bool
+    # Whether it stays in the archive. That can be false only if the stream has no retention.
+    is_recorded: bool
     # Sentences for the user about what the publisher sends.
     notes: list[str]
-    # This task makes the segment's rows, if the recipe has any and the segment has video.
+    number: int
+    # The length of the second line, with its newline.
+    report_bytes: int
+    # This task makes its rows, if the recipe has any and it is not the last segment.
     rows: NotRequired[Task | None]
-    task: Task
+    # Where it begins on the timeline.
+    start_s: float
+    # This task encodes the transform and the disposable renditions, if it needs any.
+    task: NotRequired[Task | None]
+    # When its first frame has arrived.
+    unix_ms: int
+    # It has none if no frame begins during it.
+    video: NotRequired[SegmentTrack | None]
+
+
+# Where a media segment is stored.
+@final
+class SegmentPlace(TypedDict):
+    # Whether playback can begin with it, which it cannot within a long GOP.
+    is_independent: bool
+    # The number of its `Segment`.
+    number: int
+    # Where it begins in that object.
+    offset: int
+
+
+# An initialization segment, which a media segment follows.
+@final
+class SegmentTrack(TypedDict):
+    # The size of the media segment.
+    bytes: int
+    # The name in HLS's `CODECS`, if vp knows it.
+    codec: NotRequired[str | None]
+    height: NotRequired[int | None]
+    init_bytes: int
+    # Where it begins, counted from the end of the object's first line.
+    offset: int
+    # Only video has a size.
+    width: NotRequired[int | None]
+
+
+# The driver copies these fields into the plan, and then runs the job like that of an upload.
+@final
+class Sequel(TypedDict):
+    joined: Joined
+    spec: object
 
 
 # One track of the source, and what has become of it.
@@ -490,11 +563,29 @@ class Upload(TypedDict):
     size: int
 
 
+# A rendition that is encoded only for live viewers.
+@final
+class Variant(TypedDict):
+    height: int
+    max_kbps: int
+    width: int
+
+
 # The frame count and duration of the transcoded video.
 @final
 class VideoSummary(TypedDict):
     duration_s: float
     frames: int
+
+
+@final
+class WindowSegment(TypedDict):
+    # The disposable renditions from this one on exist, and so does the result of any transform.
+    # Without this, its task was skipped or it has none.
+    first_rendition: NotRequired[int | None]
+    format: NotRequired[int]
+    # This is the `duration_s` of its `Segment`.
+    video_s: float
 
 
 # The first 20 hex digits of a SHA-256 over the job's input, recipe name and edits.
