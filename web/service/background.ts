@@ -1,6 +1,6 @@
-// Background tasks: completing uploads, delivering webhooks and deleting expired videos. While no
-// browser is connected and no job is open, only they call S3, at most 5 times a minute
-// (tests/cost.test.ts).
+// Background tasks: completing uploads and deletions, delivering webhooks and deleting expired
+// videos. While no browser is connected and no job is open, only they call S3, at most 5 times a
+// minute (tests/cost.test.ts).
 
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Accounts } from "./access/accounts.ts";
@@ -65,5 +65,6 @@ export function startBackgroundTasks(dependencies: Dependencies): () => void {
 
   const retention = new Retention(dependencies);
   void repeat(RETENTION_INTERVAL_MS, () => retention.deleteExpired());
+  void repeat(RETENTION_INTERVAL_MS, () => dependencies.actions.resumeDeletions());
   return () => shutdown.abort();
 }

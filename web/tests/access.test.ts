@@ -51,10 +51,10 @@ const stream: string = (await create("/api/streams", { name: "private camera" })
 const startUnixMs = Date.now() - 60_000;
 const broadcast = await submitBroadcast(harness, "private camera", "anna", startUnixMs, stream);
 await broadcast.plan();
-await broadcast.storeVideo(0);
+await broadcast.storeSegment(100);
 await broadcast.addRows(20, rows);
 await broadcast.pack(2, rows);
-await broadcast.report(20, 0);
+await broadcast.report(100, 0, 1);
 
 const videoLink = getSharedPath(await create(`/api/jobs/${video.id}/share`));
 const streamLink = getSharedPath(await create(`/api/streams/${stream}/share`));
@@ -212,16 +212,22 @@ test("the link of a video serves no rows, records or intermediate files", async 
 test("the link of a stream or a broadcast serves the live window, and no rows", async () => {
   const broadcastLink = getSharedPath(await create(`/api/jobs/${broadcast.id}/share`));
   const archive = `archive/${interval.from_unix_ms}/${interval.to_unix_ms}`;
-  const track = `${archive}/${broadcast.id}.000000000.v0.m4s`;
+  const track = `${archive}/${broadcast.id}.0.m4s`;
 
   for (const [link, prefix] of [
     [streamLink, `${broadcast.id}.`],
     [broadcastLink, ""],
   ]) {
     assert.doesNotMatch(JSON.stringify((await nobody.request("GET", link!)).body), /rows|anna/);
-    assert.equal(await nobody.fetchStatus("GET", `${link}/live/${prefix}live-v0-20.m4s`), 303);
+    assert.equal(await nobody.fetchStatus("GET", `${link}/live/${prefix}live-100.m4s`), 303);
 
-    const names = [`${ROWS_NAME}.20`, "live-v0-0.m4s", "watermark.png", "..%2Fin%2F0"];
+    const names = [
+      `${ROWS_NAME}.20`,
+      "live-0.m4s",
+      "live-v1-0.m4s",
+      "watermark.png",
+      "..%2Fin%2F0",
+    ];
     const others = [`files/${ROWS_NAME}`, `${archive}/archive.m3u8`, track];
     for (const rest of [...names.map((name) => `live/${prefix}${name}`), ...others]) {
       assert.equal(await nobody.fetchStatus("GET", `${link}/${rest}`), 404, rest);

@@ -2,10 +2,12 @@
 
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
-import { keys } from "../service/storage/records.ts";
+import { keys, LIVE_RECIPE } from "../service/storage/records.ts";
 import type { RowsPage } from "../service/model/schema.ts";
 import { createApiClient } from "./support/api-client.ts";
+import { buildCatalog } from "./support/catalog.ts";
 import { formatRows, ROWS_NAME, STREAM, submitBroadcast } from "./support/fake-broadcast.ts";
+import { closeJob } from "./support/fake-pipeline.ts";
 import { buckets, startHarness, waitUntil } from "./support/harness.ts";
 
 const harness = await startHarness({}, { limits: { quota_gb: 3 } });
@@ -78,14 +80,53 @@ test("expired rows are skipped at the start, but are an error for a cursor", asy
   assert.equal((await requestRows("since_unix_ms=soon")).status, 400);
 });
 
-test("the live address has the newest broadcast, and never ends", async () => {
-  const { second, get } = await createCamera("cleo");
-  const response = await get("live/live-v0.m3u8");
-  const playlist = await response.text();
-  assert.ok(playlist.includes(`MEDIA-SEQUENCE:${Math.floor(toUnixMs(100) / 1000)}\n`), playlist);
+test("the live address has the newest broadcast, and each one ends", async () => {
+  const { first, second, get } = await createCamera("cleo");
+  const read = async (name: string) => (await get(`live/${name}`)).text();
+  const name = (await read("live.m3u8")).trimEnd().split("\n").at(-1)!;
+  assert.equal(name, `${second.id}.live-v0.m3u8`);
+  const playlist = await read(name);
+  assert.equal(await read("live-v0.m3u8"), playlist);
+  assert.ok(playlist.endsWith(`\n${second.id}.live-23.m4s\n`), playlist);
+  assert.equal((await get(`live/${first.id}.live-0.m4s`)).status, 404, "it has ended long ago");
 
-  const segment = new URL(playlist.trimEnd().split("\n").at(-1)!, response.url);
-  assert.match(segment.pathname, new RegExp(`/live/${second.id}.live-v0-\\d+.m4s$`));
+  await second.close();
+  const third = await submitBroadcast(harness, "door", "cleo");
+  await third.plan();
+  await third.storeSegment(0);
+  await waitUntil("the next plays", async () => (await read("live.m3u8")).includes(third.id));
+  const ended = `${playlist}#EXT-X-ENDLIST\n`;
+  await waitUntil("the previous has ended", async () => (await read(name)) === ended);
+
+  const old = { job: third.id, state: "done", generation: 1, closed_unix_ms: toUnixMs(0) };
+  await harness.put(buckets.results, keys.closed(third.id), JSON.stringify(old));
+  await waitUntil("nothing is live", async () => (await get("live/live-0.m4s")).status === 404);
+});
+
+test("an empty interval names its cause, and parts need no driver", async () => {
+  const { first, second, api, path } = await createCamera("carl");
+  const request = (fromS: number, toS: number) =>
+    api.request("GET", `${path}/archive/${toUnixMs(fromS)}/${toUnixMs(toS)}/archive.m3u8`);
+  const explain = async (fromS: number, toS: number) => (await request(fromS, toS)).body.error;
+  await harness.store.delete(buckets.results, [keys.archive_part(first.id, "video", "000000000")]);
+  await second.pack(2, "", { isRecorded: false });
+  await second.pack(2, "");
+
+  assert.match(await explain(1, 3), /has expired, or was deleted to make room/);
+  assert.match(await explain(20, 90), /Nothing was sent then/);
+  assert.match(await explain(105, 107), /the quota was full/);
+  assert.equal((await request(109, 111)).status, 200);
+  assert.match(await explain(120, 130), /not archived yet, which/);
+  assert.match(await explain(200, 210), /The publisher sent no video/);
+
+  for (const [fields, cause] of [
+    [{ hides_original: true }, /the transform is behind/],
+    [{ renditions: 0 }, /keeps no video/],
+  ] as const) {
+    await second.plan(fields);
+    await api.request("GET", `/api/jobs/${second.id}`);
+    assert.match(await explain(200, 210), cause);
+  }
 });
 
 test("a playlist has an interval across broadcasts, and only for the stream's owner", async () => {
@@ -96,9 +137,9 @@ test("a playlist has an interval across broadcasts, and only for the stream's ow
   const segments = ["EXTINF", "EXTINF", "EXTINF", "DISCONTINUITY", "EXTINF"];
   assert.deepEqual(lines, ["START:TIME-OFFSET=0.500,", ...segments]);
 
-  const track = `${first.id}.000000001.v0.m4s`;
+  const track = `${first.id}.2.m4s`;
   assert.ok(playlist.includes(track) && (await get(`${directory}/${track}`)).ok);
-  for (const name of [track.replace("v0.m4s", "json"), track.replace(first.id, "f".repeat(20))]) {
+  for (const name of [track.replace("m4s", "json"), track.replace(first.id, "f".repeat(20))]) {
     assert.equal((await get(`${directory}/${name}`)).status, 404, name);
   }
   assert.equal((await get(`archive/${toUnixMs(20)}/${toUnixMs(90)}/archive.m3u8`)).status, 404);
@@ -111,19 +152,42 @@ test("a playlist has an interval across broadcasts, and only for the stream's ow
 });
 
 test("an export is an ordinary job within the quota, and a deletion takes an archive", async () => {
-  const { first, api, path } = await createCamera("finn");
+  const { first, api, path, follow } = await createCamera("finn");
   const interval = { from_unix_ms: toUnixMs(1), to_unix_ms: toUnixMs(6) };
   const { job } = (await api.request("POST", `${path}/exports`, interval)).body;
   const { body } = await api.request("GET", `/api/jobs/${job}`);
-  assert.deepEqual([body.state, body.is_broadcast, body.stream], ["queued", false, STREAM]);
-  const plan = JSON.parse((await harness.store.read(buckets.results, keys.plan(job)))!);
-  assert.deepEqual(plan.input, { stream: STREAM, ...interval });
+  assert.deepEqual([body.state, body.is_broadcast, body.stream], ["uploaded", false, STREAM]);
+  const readReference = async (job: string) =>
+    JSON.parse((await harness.store.read(buckets.results, keys.reference(job))) ?? "null");
+  assert.partialDeepStrictEqual(await readReference(job), {
+    job,
+    export: interval,
+    recipe: LIVE_RECIPE,
+  });
+  const marker = keys.export("finn", STREAM, String(interval.from_unix_ms), job);
+  assert.ok(await harness.store.head(buckets.results, marker));
+
+  await closeJob(harness, job, "failed");
+  await api.request("DELETE", `/api/jobs/${job}`);
+  assert.equal(await readReference(job), null);
+  assert.equal(await harness.store.head(buckets.results, marker), undefined);
+
+  const exportWith = (recipe: string) =>
+    api.request("POST", `${path}/exports`, { ...interval, recipe });
+  assert.equal((await exportWith("unknown")).body.code, "recipe-unknown");
+  const encoded = (await exportWith("hls")).body.job;
+  await closeJob(harness, encoded, "failed");
+  const retried = (await api.request("POST", `/api/jobs/${encoded}/retry`)).body.job;
+  const { version } = buildCatalog().shipped.find(({ name }) => name === "hls")!;
+  const expected = { export: interval, recipe: "hls", recipe_version: version };
+  assert.partialDeepStrictEqual(await readReference(retried), expected);
 
   await harness.put(buckets.cluster, keys.archive_usage("finn"), JSON.stringify({ bytes: 2e9 }));
   assert.equal((await api.request("POST", `${path}/exports`, interval)).body.code, "over-quota");
 
   await api.request("DELETE", `/api/jobs/${first.id}`);
   assert.deepEqual(await harness.store.list(buckets.results, keys.archive(first.id)), []);
+  assert.deepEqual((await follow("")).timesS, [101, 105]);
   assert.equal(
     (await harness.store.list(buckets.results, keys.broadcasts("finn", STREAM))).length,
     1,

@@ -10,6 +10,7 @@ import { listMarkerKeys } from "../service/storage/markers.ts";
 import { keys } from "../service/storage/records.ts";
 import type { JobPage } from "../service/model/schema.ts";
 import { createApiClient, getSharedPath } from "./support/api-client.ts";
+import { formatRows, ROWS_NAME, submitBroadcast } from "./support/fake-broadcast.ts";
 import { submitVideo } from "./support/fake-pipeline.ts";
 import {
   buckets,
@@ -186,7 +187,7 @@ test("the sum of old uploads counts each once, and deleted ones refuse nothing",
 test("with 100,000 finished jobs, a start, the list and an upload stay cheap", async () => {
   // The quota has its sum from the test before. To count again costs a request per 1,000 jobs.
   addHistory(3000, HISTORY_JOBS);
-  await assertMaxRequests(25, async () => {
+  await assertMaxRequests(26, async () => {
     await harness.restart(proxyVariables);
     const has = (text: string) => requests.some((line) => line.includes(text));
     await waitUntil(
@@ -225,4 +226,65 @@ test("the viewers of a link share their reads", async () => {
   const view = async () =>
     assert.equal((await request("GET", `${link}/files/360p.mp4`)).status, 303);
   await assertMaxRequests(3, () => Promise.all(Array.from({ length: 100 }, view)));
+});
+
+test("the viewers of a stream list nothing, and share their reads", async (t) => {
+  await harness.put(buckets.cluster, keys.LIVE_INGEST, '{"rtmp": "rtmp://h", "srt": "srt://h"}');
+  const { id } = (await request("POST", "/api/streams", { name: "door" })).body;
+  const stream = `/api/streams/${id}`;
+  const link = getSharedPath(
+    (await request("POST", `${stream}/share`, { includes_archive: true })).body,
+  );
+  // The webhook's outbox would list the open jobs.
+  await harness.put(buckets.cluster, keys.SETTINGS, "{}");
+  await harness.restart(proxyVariables);
+  // The newest of its segments has just ended.
+  const startUnixMs = (await listJobs()).now_unix_ms - 6000;
+  const broadcast = await submitBroadcast(harness, "door", "anna", startUnixMs, id);
+  await broadcast.plan();
+  await broadcast.pack(2, formatRows([{ time_s: 0 }]));
+  await broadcast.storeSegment(2);
+  await broadcast.addRows(2, formatRows([{ time_s: 4 }]));
+  await broadcast.report(0, 0, 3);
+  const jobLink = getSharedPath((await request("POST", `/api/jobs/${broadcast.id}/share`)).body);
+
+  const view = (paths: string[]) =>
+    Promise.all(
+      paths.flatMap((path) =>
+        Array.from({ length: 10 }, async () =>
+          assert.equal((await request("GET", path)).status, 200, path),
+        ),
+      ),
+    );
+  const live = [link, `${link}/live/live-v0.m3u8`, `${link}/live/live-a0.m3u8`];
+  await view(live);
+
+  const isViewers = (line: string) => line.includes(broadcast.id) || line.includes(id);
+  requests = [];
+  for (let number = 3; number < 13; number++) {
+    for (let step = 0; step < 8; step++) {
+      if (step === 7) await broadcast.storeSegment(number);
+      await harness.advanceClock(250);
+      await view(live.slice(step ? 1 : 0, 2));
+    }
+    const playlist = await (await fetch(harness.url + live[1])).text();
+    assert.ok(playlist.endsWith(`live-${number}.m4s\n`), "it is listed within 250 ms");
+  }
+  const playing = requests.filter(isViewers).length;
+  t.diagnostic(`${playing} requests in 20 s`);
+  assert.ok(playing <= 100, `${playing} requests`);
+
+  await harness.advanceClock(6000);
+  await view([
+    jobLink,
+    `${jobLink}/live/live.m3u8`,
+    `${link}/archive/${startUnixMs}/${startUnixMs + 9000}/archive.m3u8`,
+    `${stream}/rows/${ROWS_NAME}?since_unix_ms=${startUnixMs + 5000}`,
+    `/api/jobs/${broadcast.id}/rows/${ROWS_NAME}?after=latest`,
+    `/api/jobs/${broadcast.id}/live/live-v0.m3u8`,
+  ]);
+  assert.deepEqual(
+    requests.filter((line) => isViewers(line) && line.includes("prefix=")),
+    [],
+  );
 });

@@ -77,8 +77,8 @@ test("a retry needs room for its copy", async () => {
   const { bytes } = (await harness.store.head(buckets.uploads, clip.key))!;
   const { request, me } = await createUser("carl", 3 * bytes - 1);
   const retry = () => request("POST", `/api/jobs/${clip.id}/retry`);
-  const responses = await Promise.all([retry(), retry()]);
-  assert.deepEqual(responses.map(({ status }) => status).sort(), [200, 413]);
+  await closeJob(harness, (await retry()).body.job, "failed");
+  assert.equal((await retry()).status, 413);
   assert.equal((await me()).used_bytes, 2 * bytes);
 });
 
@@ -103,9 +103,8 @@ test("a deleted retry counts against further retries for as long as S3 bills it"
   await Promise.all([1, 2].map(() => request("DELETE", `/api/jobs/${job}`)));
   await harness.restart();
 
-  const responses = await Promise.all([retry(), retry(), retry()]);
-  const codes = responses.map(({ body }) => body.code ?? "ok");
-  assert.deepEqual(codes.sort(), ["ok", "too-many-retries", "too-many-retries"]);
+  await closeJob(harness, (await retry()).body.job, "failed");
+  assert.equal((await retry()).body.code, "too-many-retries");
   assert.equal((await begin(3 * bytes)).status, 200);
 });
 
@@ -136,7 +135,9 @@ test("a user has a limited number of unfinished uploads and of open jobs", async
   const refused = await begin(1);
   assert.deepEqual([refused.status, refused.body.code], [429, "too-many-jobs"]);
   await clips[0]!.fail("It is not a video.");
-  const retry = () => request("POST", `/api/jobs/${clips[0]!.id}/retry`);
-  assert.equal((await retry()).status, 200);
-  assert.equal((await retry()).body.code, "too-many-jobs");
+  const retry = (index: number) => request("POST", `/api/jobs/${clips[index]!.id}/retry`);
+  await clips[1]!.fail("It is not a video.");
+  await submitVideo(harness, "a.mp4", Date.now(), "finn");
+  assert.equal((await retry(0)).status, 200);
+  assert.equal((await retry(1)).body.code, "too-many-jobs");
 });

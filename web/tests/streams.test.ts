@@ -5,9 +5,10 @@ import { createHash } from "node:crypto";
 import { after, test } from "node:test";
 import { computeBroadcastJobId, computeUploadJobId } from "../service/storage/ids.ts";
 import { keys } from "../service/storage/records.ts";
-import type { Live } from "../service/storage/records.ts";
 import { createApiClient, getSharedPath } from "./support/api-client.ts";
 import { buildCatalog } from "./support/catalog.ts";
+import * as fake from "./support/fake-broadcast.ts";
+import { previewFiles } from "./support/fixtures.ts";
 import { buckets, startHarness, waitUntil } from "./support/harness.ts";
 
 const harness = await startHarness({}, { limits: { streams: 2 } });
@@ -70,6 +71,44 @@ test("streams need live ingest, have a limit, and only their owner has them", as
   assert.equal(await readRecord(), undefined);
 });
 
+test("recipe and retention change without a new key, and undo no other change", async () => {
+  const { id } = (await ben.request("POST", "/api/streams", { name: "door", keep_s: 60 })).body;
+  const path = `/api/streams/${id}`;
+  const read = async (key: string) =>
+    JSON.parse((await harness.store.read(buckets.cluster, key)) ?? "null");
+  const before = await read(keys.stream("ben", id));
+
+  assert.equal((await ben.request("PATCH", path, { recipe: "hls" })).body.recipe, "hls");
+  assert.deepEqual(await read(keys.stream("ben", id)), { ...before, recipe: "hls" });
+  assert.equal(await read(keys.retention("ben", id)), null);
+  assert.equal(
+    (await ben.request("PATCH", path, { recipe: "stills" })).body.code,
+    "recipe-not-live",
+  );
+  for (const body of [{ keep_s: 0 }, { name: "gate" }, { key_sha256: "0" }]) {
+    assert.equal((await ben.request("PATCH", path, body)).status, 400);
+  }
+  assert.equal((await anna.request("PATCH", path, { keep_s: 1 })).status, 404);
+  assert.equal(await read(keys.retention("anna", id)), null);
+
+  for (let keep_rows_s = 100; keep_rows_s < 110; keep_rows_s++) {
+    const [{ body }] = await Promise.all([
+      ben.request("POST", `${path}/key`),
+      ben.request("PATCH", path, { keep_rows_s }),
+    ]);
+    const srt_passphrase = new URL(body.srt).searchParams.get("passphrase");
+    assert.partialDeepStrictEqual(await read(keys.stream("ben", id)), {
+      keep_rows_s,
+      srt_passphrase,
+    });
+  }
+
+  const { body } = await ben.request("PATCH", path, { recipe: null, keep_rows_s: null });
+  assert.deepEqual([body.recipe, body.keep_s, body.keep_rows_s], [undefined, 60, undefined]);
+  await ben.request("DELETE", path);
+  assert.deepEqual(await read(keys.retention("ben", id)), { keep_s: 60 });
+});
+
 const write = (key: string, value: object) =>
   harness.put(buckets.results, key, JSON.stringify(value));
 const TALK = { owner: "anna", stream: "0123456789ab", title: "talk", started_unix_ms: 5 };
@@ -103,39 +142,59 @@ test("the id of a broadcast is that of pipeline/jobs, and covers its owner", asy
   assert.equal((await ben.request("GET", `/api/jobs/${job}`)).status, 404);
 });
 
-test("live playlists have the segments and renditions that the driver lists", async () => {
-  const job = await submitBroadcast(3);
-  const input = { stream: TALK.stream, renditions: 2, part_s: 60 };
-  await write(keys.plan(job), { job, owner: "anna", input, spec: {}, outputs: [] });
-  const variant = (number: number) => `#EXT-X-STREAM-INF:BANDWIDTH=1\nlive-v${number}.m3u8\n`;
-  await harness.put(
-    buckets.results,
-    keys.artifact(job, "live.m3u8"),
-    `#EXTM3U\n${variant(0)}${variant(1)}`,
-  );
-  const segments = [2, 0].map((video_s) => ({ video_s, audio_s: 0.5 }));
-  const live: Live = { first: 7, segments, dropped_renditions: 1, notes: ["A note."] };
-  await write(keys.result(job), { job, state: "processing", generation: 1, live });
-
-  const get = (path: string, headers = {}) =>
-    fetch(harness.url + path, { headers, redirect: "manual" });
-  const getAsOwner = (name: string) => get(`/api/jobs/${job}/live/${name}`, { cookie });
-  assert.equal(await (await getAsOwner("live.m3u8")).text(), `#EXTM3U\n${variant(1)}`);
-  assert.equal((await getAsOwner("live-v0.m3u8")).status, 404);
-  assert.match(
-    await (await getAsOwner("live-v1.m3u8")).text(),
-    /SEQUENCE:7\n.*"v1.mp4"\n#EXTINF:2.0+,\nlive-v1-7.m4s\n#EXT-X-ENDLIST\n$/,
-  );
-  assert.match(await (await getAsOwner("live-a0.m3u8")).text(), /#EXTINF:0.50+,\nlive-a0-8.m4s\n/);
-  assert.equal((await getAsOwner("live-v1-7.m4s")).status, 303);
-  assert.equal((await getAsOwner("..%2Ftasks.json")).status, 404);
+test("a broadcast plays and ends without a driver, also through its link", async () => {
+  const { id: job, plan, storeSegment } = await fake.submitBroadcast(harness, "talk", "anna");
+  await plan();
+  await storeSegment(0, { notes: ["A note."] });
+  const readStatus = async () => (await anna.request("GET", `/api/jobs/${job}`)).body.live;
+  const rows = { names: [fake.ROWS_NAME], lag_s: 2 };
+  assert.deepEqual(await readStatus(), {
+    is_playable: true,
+    has_ended: false,
+    notes: ["A note."],
+    rows,
+  });
   assert.equal((await ben.request("GET", `/api/jobs/${job}/live/live.m3u8`)).status, 404);
 
-  const share = (await anna.request("POST", `/api/jobs/${job}/share`, { days: 1 })).body;
-  const shared = getSharedPath(share);
-  const expected = { is_playable: true, has_ended: true };
-  assert.deepEqual((await (await get(shared)).json()).live, expected);
-  assert.equal((await get(`${shared}/live/live-v1.m3u8`)).status, 200);
+  const shared = getSharedPath((await anna.request("POST", `/api/jobs/${job}/share`)).body);
+  const get = (name: string, headers = {}) =>
+    fetch(`${harness.url}${shared}/live/${name}`, { headers });
+  const readBytes = async (name: string, headers = {}) =>
+    Buffer.from(await (await get(name, headers)).arrayBuffer());
+  for (const [rendition, kind] of [
+    ["v0", "video"],
+    ["a0", "audio"],
+  ]) {
+    const playlist = await (await get(`live-${rendition}.m3u8`)).text();
+    const [, init, bytes, offset, name] = /URI="(.*)"\n.*\n.*:(\d+)@(\d+)\n(.*)/.exec(playlist)!;
+    const range = `bytes=${offset}-${Number(offset) + Number(bytes) - 1}`;
+    assert.deepEqual(await readBytes(init!), previewFiles()[`${kind}.mp4`]);
+    assert.deepEqual(await readBytes(name!, { range }), previewFiles()[`${kind}-0.m4s`]);
+  }
+  for (const name of ["live-1.m4s", "v0.1.mp4", "live-v1.m3u8", "..%2Ftasks.json"]) {
+    assert.equal((await (await get(name)).json()).code, "live-unknown", name);
+  }
+
+  await storeSegment(1, { duration_s: 0 });
+  await waitUntil("it has ended", async () => (await readStatus()).has_ended);
+  const expected = { job, is_playable: true, has_ended: true };
+  assert.deepEqual((await (await fetch(harness.url + shared)).json()).live, expected);
+  assert.match(await (await get("live-v0.m3u8")).text(), /live-0.m4s\n#EXT-X-ENDLIST\n$/);
   await anna.request("DELETE", `/api/jobs/${job}/share`);
-  await waitUntil("the link has ended", async () => !(await get(`${shared}/live/live.m3u8`)).ok);
+  await waitUntil("the link has ended", async () => !(await get("live.m3u8")).ok);
+});
+
+test("a broadcast without video has an archive of rows, and nothing to play", async () => {
+  const { id: job, plan, storeSegment } = await fake.submitBroadcast(harness, "sensor", "anna");
+  await plan({ renditions: 0, hides_original: true });
+  await storeSegment(0);
+  const video = { part: 0, segment: 0, time_s: 0, unix_ms: 0, bytes: [] };
+  const archive = { video, rows: { ...video, part: 1, unix_ms: 7 } };
+  const live = { first: 0, segments: [{ video_s: 2 }], dropped_renditions: 0, notes: [] };
+  await write(keys.result(job), { job, state: "processing", generation: 1, archive, live });
+
+  const { body } = await anna.request("GET", `/api/jobs/${job}`);
+  assert.deepEqual(body.archive, { end_unix_ms: 7, rows: [fake.ROWS_NAME] });
+  assert.equal(body.live.is_playable, false);
+  assert.equal((await anna.request("GET", `/api/jobs/${job}/live/live-0.m4s`)).status, 404);
 });

@@ -222,7 +222,7 @@ test("a stream's start is announced once it plays, and its end before its job's"
   await broadcast.plan();
   assert.deepEqual(await listTypes(broadcast.id), []);
 
-  await broadcast.report(0, 0);
+  await broadcast.storeSegment(0);
   const data = { stream: "0123456789ab", name: "Webinar", owner: "anna", job: broadcast.id };
   assert.partialDeepStrictEqual(await deliver(broadcast.id), [{ type: "stream.started", data }]);
   assert.deepEqual(await listTypes(broadcast.id), []);

@@ -32,7 +32,7 @@ export class ApiError extends Error {
  * fails, and it does the same after a timeout.
  */
 export async function callApi<Result>(
-  method: "GET" | "POST" | "DELETE",
+  method: "GET" | "POST" | "PATCH" | "DELETE",
   path: string,
   body?: object,
   signal?: AbortSignal,

@@ -196,7 +196,7 @@ function LiveStatus({ job, seconds }: { job: Job; seconds: number }) {
       <b class="on-air">Live.</b>{" "}
       {job.live?.is_playable || job.archive
         ? `It began ${formatDuration(seconds)} ago`
-        : "The first seconds are being transcoded"}
+        : "The first seconds are arriving"}
     </p>
   );
 }

@@ -1,6 +1,6 @@
 // The page of one live stream: its key, its broadcast, its archive and its link.
 
-import { useEffect } from "preact/hooks";
+import { useEffect, useState } from "preact/hooks";
 import type { Stream, StreamWithKey } from "../../service/model/schema.ts";
 import { callApi } from "../api/api.ts";
 import { jobs, recentJobs } from "../api/events.ts";
@@ -10,14 +10,20 @@ import { LinkSection } from "../jobs/share.tsx";
 import { Archive } from "../player/archive.tsx";
 import { ConfirmButton } from "../ui/confirm.tsx";
 import { CopyList } from "../ui/copy-list.tsx";
-import { formatCount, formatDuration } from "../ui/format.ts";
 import { describeError, runAction } from "../ui/notices.ts";
 import { Heading, Missing, replaceAddress } from "../ui/router.tsx";
-import { DAY_S, revealedStream, StreamNotice } from "./streams-page.tsx";
+import {
+  formatRetention,
+  QuotaNote,
+  revealedStream,
+  SettingsFields,
+  StreamNotice,
+} from "./streams-page.tsx";
+import type { Settings } from "./streams-page.tsx";
 
 export function StreamPage({ id }: { id: string }) {
   const path = `/api/streams/${id}`;
-  const { value: stream, error } = useResource<Stream>(path, () => true);
+  const { value: stream, error, reload } = useResource<Stream>(path, () => true);
   useEffect(() => () => (revealedStream.value = undefined), [id]);
   if (error) return <Missing title="This stream cannot be shown" reason={describeError(error)} />;
   if (!stream) return null;
@@ -35,6 +41,7 @@ export function StreamPage({ id }: { id: string }) {
         </p>
         {revealedStream.value?.id === id && <IngestUrls stream={revealedStream.value} />}
         <Actions path={path} name={stream.name} />
+        <SettingsForm path={path} stream={stream} onSaved={reload} />
         {stream.notice && (
           <Archive path={path} rowsNames={archived?.archive?.rows ?? []} canExport />
         )}
@@ -52,8 +59,45 @@ export function StreamPage({ id }: { id: string }) {
   );
 }
 
-function formatRetention(keepS: number): string {
-  return keepS % DAY_S ? formatDuration(keepS) : formatCount(keepS / DAY_S, "day");
+function SettingsForm({
+  path,
+  stream,
+  onSaved,
+}: {
+  path: string;
+  stream: Stream;
+  onSaved: () => void;
+}) {
+  const [settings, setSettings] = useState<Settings>(stream);
+  // Only what differs is sent, so that a recipe that was removed since is no obstacle.
+  const pickChange = <Field extends keyof Settings>(field: Field) =>
+    (settings[field] ?? null) === (stream[field] ?? null) ? undefined : (settings[field] ?? null);
+  const changes = { recipe: pickChange("recipe"), keep_s: pickChange("keep_s") };
+  const save = () => runAction(() => callApi("PATCH", path, changes).then(onSaved));
+
+  return (
+    <details>
+      <summary>Recipe and retention</summary>
+      <div class="create-form">
+        <SettingsFields settings={settings} onChange={setSettings} />
+        {changes.keep_s && changes.keep_s < (stream.keep_s ?? Infinity) ? (
+          <ConfirmButton
+            label="Change"
+            fullLabel={`Change: ${stream.name}`}
+            confirmLabel="Delete older video"
+            onConfirm={save}
+          >
+            All its video that is older than {formatRetention(changes.keep_s)} is deleted.
+          </ConfirmButton>
+        ) : (
+          <button type="button" onClick={save} aria-label={`Change: ${stream.name}`}>
+            Change
+          </button>
+        )}
+        {settings.keep_s && <QuotaNote />}
+      </div>
+    </details>
+  );
 }
 
 function Actions({ path, name }: { path: string; name: string }) {

@@ -3,17 +3,24 @@
 import { signal } from "@preact/signals";
 import { useState } from "preact/hooks";
 import type { Stream, StreamList, StreamWithKey } from "../../service/model/schema.ts";
+import { me } from "../account/account.tsx";
 import { callApi } from "../api/api.ts";
 import { serverNow } from "../api/events.ts";
 import { useResource } from "../api/resource.ts";
 import { focusOnMount } from "../ui/focus.ts";
-import { formatCount, formatTime } from "../ui/format.ts";
+import { formatCount, formatDuration, formatTime } from "../ui/format.ts";
 import { describeError, runAction } from "../ui/notices.ts";
 import { Heading, navigate } from "../ui/router.tsx";
 import { recipes } from "../uploads/drop-zone.tsx";
 
-export const DAY_S = 24 * 3600;
+const DAY_S = 24 * 3600;
 const RETENTION_DAYS = [1, 7, 30, 90];
+/** A typical camera sends 4 Mbit/s. */
+const CAMERA_BYTES_PER_DAY = (4e6 / 8) * DAY_S;
+/** Streams with a retention may fill this much of the quota. */
+const QUOTA_SHARE = 0.9;
+
+export type Settings = Partial<Pick<Stream, "recipe" | "keep_s">>;
 
 /** Whether the cluster takes live streams, or the user still has some. */
 export const hasStreams = signal(false);
@@ -68,28 +75,27 @@ export function StreamNotice({ stream: { notice } }: { stream: Stream }) {
   );
 }
 
+export function formatRetention(keepS: number): string {
+  return keepS % DAY_S ? formatDuration(keepS) : formatCount(keepS / DAY_S, "day");
+}
+
 function NameForm({ onCancel }: { onCancel: () => void }) {
+  const [settings, setSettings] = useState<Settings>({});
   const create = (event: SubmitEvent) => {
     event.preventDefault();
     const form = new FormData(event.currentTarget as HTMLFormElement);
-    const recipe = form.get("recipe") || undefined;
-    const keep_s = Number(form.get("keep_s")) || undefined;
-    const body = { name: form.get("name"), recipe, keep_s };
+    const { recipe, keep_s } = settings;
+    const body = {
+      name: form.get("name"),
+      recipe: recipe ?? undefined,
+      keep_s: keep_s ?? undefined,
+    };
 
     void runAction(async () => {
       revealedStream.value = await callApi<StreamWithKey>("POST", "/api/streams", body);
       navigate(`/streams/${revealedStream.value.id}`);
     });
   };
-
-  const listOptions = (canRunLive: boolean) =>
-    recipes.value
-      .filter((recipe) => recipe.can_run_live === canRunLive)
-      .map(({ name, summary }) => (
-        <option key={name} value={name}>
-          {summary}
-        </option>
-      ));
 
   return (
     <form onSubmit={create} class="create-form">
@@ -102,24 +108,72 @@ function NameForm({ onCancel }: { onCancel: () => void }) {
         aria-label="Name of the stream"
         autocomplete="off"
       />
-      <select name="recipe" aria-label="Recipe of the stream">
+      <SettingsFields settings={settings} onChange={setSettings} />
+      <button class="primary">Create</button>
+      <button type="button" onClick={onCancel}>
+        Cancel
+      </button>
+      {settings.keep_s && <QuotaNote />}
+    </form>
+  );
+}
+
+export function QuotaNote() {
+  const quotaBytes = me.value?.quota_bytes;
+  if (!quotaBytes) return null;
+  const days = ((QUOTA_SHARE * quotaBytes) / CAMERA_BYTES_PER_DAY).toFixed(1);
+  return (
+    <p class="note">
+      Your quota holds {days} days of video at 4&nbsp;Mbit/s. Then the oldest video is deleted.
+    </p>
+  );
+}
+
+interface FieldsProps {
+  settings: Settings;
+  onChange: (settings: Settings) => void;
+}
+
+export function SettingsFields({ settings, onChange }: FieldsProps) {
+  const { recipe, keep_s } = settings;
+  const retentionsS = new Set(RETENTION_DAYS.map((days) => days * DAY_S));
+  if (keep_s) retentionsS.add(keep_s);
+
+  const listOptions = (canRunLive: boolean) =>
+    recipes.value
+      .filter((recipe) => recipe.can_run_live === canRunLive)
+      .map(({ name, summary }) => (
+        <option key={name} value={name}>
+          {summary}
+        </option>
+      ));
+
+  return (
+    <>
+      <select
+        aria-label="Recipe of the stream"
+        value={recipe ?? ""}
+        onChange={({ currentTarget }) => onChange({ keep_s, recipe: currentTarget.value || null })}
+      >
         <option value="">Only the video</option>
         {listOptions(true)}
         {/* These can be chosen, so that the service tells the user what is wrong with them. */}
         <optgroup label="Cannot run live">{listOptions(false)}</optgroup>
       </select>
-      <select name="keep_s" aria-label="Retention of the stream">
+      <select
+        aria-label="Retention of the stream"
+        value={keep_s ?? ""}
+        onChange={({ currentTarget }) =>
+          onChange({ recipe, keep_s: Number(currentTarget.value) || null })
+        }
+      >
         <option value="">Keep until deleted</option>
-        {RETENTION_DAYS.map((days) => (
-          <option key={days} value={days * DAY_S}>
-            Keep for {formatCount(days, "day")}
+        {[...retentionsS].map((keepS) => (
+          <option key={keepS} value={keepS}>
+            Keep for {formatRetention(keepS)}
           </option>
         ))}
       </select>
-      <button class="primary">Create</button>
-      <button type="button" onClick={onCancel}>
-        Cancel
-      </button>
-    </form>
+    </>
   );
 }

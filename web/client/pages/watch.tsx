@@ -42,8 +42,12 @@ const toResult = ({ video, path }: Props): Result => ({ ...video, files: `${path
 
 function Screen({ video, path, isEmbedded }: Props & { isEmbedded: boolean }) {
   const result = toResult({ video, path });
-  if (video.live?.is_playable) {
-    return <LiveMedia name={video.file} path={path} hasEnded={video.live.has_ended} />;
+  // A player is some seconds behind, so it may play on when its broadcast's job is closed.
+  const [playing, setPlaying] = useState<string>();
+  const broadcast = video.live?.is_playable ? video.live.job : video.is_stream && playing;
+  if (broadcast) {
+    const onPlaying = (isPlaying: boolean) => setPlaying(isPlaying ? broadcast : undefined);
+    return <LiveMedia key={broadcast} name={video.file} path={path} onPlaying={onPlaying} />;
   }
 
   const hasImages = findOutput(result, "poster", "contact_sheet", "thumbnails");
@@ -90,24 +94,17 @@ function Details({ video, path }: Props) {
   );
 }
 
-function LiveMedia({ name, path, hasEnded }: { name: string; path: string; hasEnded: boolean }) {
+interface LiveProps {
+  name: string;
+  path: string;
+  onPlaying: (isPlaying: boolean) => void;
+}
+
+function LiveMedia({ name, path, onPlaying }: LiveProps) {
   const player = useRef<HTMLVideoElement>(null);
-  const [loads, setLoads] = useState(0);
-  const [isAtEnd, setAtEnd] = useState(false);
-
-  // A stream's next broadcast has the same address, but a player never reloads an ended playlist.
-  useEffect(() => {
-    if (!isAtEnd || hasEnded) return;
-    setAtEnd(false);
-    setLoads(loads + 1);
-  }, [isAtEnd, hasEnded]);
-  useEffect(() => {
-    if (hasEnded) setAtEnd(true);
-  }, [hasEnded]);
-
   useEffect(
     () => loadMedia(player.current!, `${path}/live/live.m3u8`, { onTracks: () => undefined }),
-    [path, loads],
+    [path],
   );
 
   // Without a click, browsers play only silently.
@@ -119,7 +116,8 @@ function LiveMedia({ name, path, hasEnded }: { name: string; path: string; hasEn
       muted
       playsinline
       aria-label={name}
-      onEnded={() => setAtEnd(true)}
+      onPlaying={() => onPlaying(true)}
+      onPause={() => onPlaying(false)}
     />
   );
 }

@@ -54,6 +54,7 @@ export const ERROR_CODES = {
     "parts-missing",
     "provider-refused",
     "record-damaged",
+    "retry-pending",
     "too-many-streams",
     "too-many-tokens",
     "too-many-uploads",

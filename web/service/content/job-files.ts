@@ -6,11 +6,10 @@ import { ApiError } from "../common/api-error.ts";
 import { ReadCache } from "../common/read-cache.ts";
 import { IMMUTABLE_MAX_AGE_MS } from "../jobs/actions.ts";
 import type { JobIndex } from "../jobs/job-index.ts";
-import { buildMediaPlaylist, filterMasterPlaylist, isLiveMedia } from "../live/broadcast.ts";
-import type { Succession } from "../live/broadcast.ts";
+import { buildLivePlaylist, findLiveKey, parseInitName } from "../live/playlists.ts";
 import type { Job } from "../model/schema.ts";
 import { isArtifactName } from "../storage/artifact-names.ts";
-import { keys, LIVE_MASTER_PLAYLIST } from "../storage/records.ts";
+import { keys } from "../storage/records.ts";
 import type { Trace } from "../storage/records.ts";
 import type { Origin, Store } from "../storage/s3.ts";
 import { truncatePlaylist } from "./preview.ts";
@@ -19,6 +18,9 @@ import { readTrace } from "./traces.ts";
 /** A player requests all byte ranges from one URL. When it expires, the web app gets a new one. */
 const PLAYBACK_URL_SECONDS = 3600;
 const DOWNLOAD_URL_SECONDS = 5 * 60;
+
+/** Players get this long to reach the end of a broadcast. */
+export const LIVE_GRACE_MS = 5 * 60_000;
 
 /** Signing costs more than the rest of a request, so all viewers get one URL for this long. */
 const SIGNATURE_MAX_AGE_MS = 60_000;
@@ -99,55 +101,44 @@ export class JobFiles {
   async servePreview(job: Job, name: string, origin: Origin): Promise<FileResponse> {
     const notFound = new ApiError(404, "preview-unknown", "This video has no such preview now.");
     if (!job.playable_s || !isArtifactName(name)) throw notFound;
-    if (!name.endsWith(".m3u8")) return this.#signSegment(job, name, origin);
+    const key = keys.artifact(job.job, name);
+    if (!name.endsWith(".m3u8")) return this.#sign(key, DOWNLOAD_URL_SECONDS, origin);
 
-    const fullPlaylist = await this.#readPlaylist(job, name);
-    const text = fullPlaylist !== undefined && truncatePlaylist(fullPlaylist, job.playable_s);
+    const buffers = await this.#readText(key);
+    const text = buffers && truncatePlaylist(Buffer.concat(buffers).toString(), job.playable_s);
     if (!text) throw notFound;
     return { text, contentType: getContentType(name) };
   }
 
-  /** Serves a playlist or a segment of a broadcast whose job was just read. */
-  async serveLive(
-    job: Job,
-    name: string,
-    origin: Origin,
-    succession?: Succession,
-  ): Promise<FileResponse> {
+  /** Serves a file of a broadcast whose job was just read. Playlists put `prefix` before names. */
+  async serveLive(job: Job, name: string, origin: Origin, prefix = ""): Promise<FileResponse> {
     const notFound = new ApiError(404, "live-unknown", "This broadcast has no such file now.");
-    const live = job.live?.is_playable && this.#index.cachedLiveWindow(job.job);
-    if (!live) throw notFound;
-    if (isLiveMedia(name, live)) return this.#signSegment(job, name, origin);
+    const isRecent = (job.closed_unix_ms ?? Infinity) > Date.now() - LIVE_GRACE_MS;
+    const window = isRecent && (await this.#index.readWindow(job.job));
+    if (!window || !window.input.renditions) throw notFound;
 
-    const master = name === LIVE_MASTER_PLAYLIST && (await this.#readPlaylist(job, name));
-    const text = master
-      ? filterMasterPlaylist(master, live)
-      : buildMediaPlaylist(name, live, succession);
+    const key = findLiveKey(name, window);
+    if (key) return this.#sign(key, DOWNLOAD_URL_SECONDS, origin, name);
+
+    const init = parseInitName(name);
+    const bytes = init && (await this.#index.windows.readInit(window, init.kind, init.format));
+    const text = bytes ? [bytes] : buildLivePlaylist(name, window, prefix);
     if (!text) throw notFound;
     return { text, contentType: getContentType(name) };
   }
 
-  signArchivedTrack(key: string, origin: Origin): Promise<string> {
-    return this.#sign(key, PLAYBACK_URL_SECONDS, origin);
+  signArchived(key: string, name: string, origin: Origin): Promise<string> {
+    return this.#sign(key, PLAYBACK_URL_SECONDS, origin, name);
   }
 
   readTrace(job: Job): Promise<Trace> {
     return readTrace(this.#store, this.#bucket, job.job);
   }
 
-  #signSegment(job: Job, name: string, origin: Origin): Promise<string> {
-    return this.#sign(keys.artifact(job.job, name), DOWNLOAD_URL_SECONDS, origin);
-  }
-
-  #sign(key: string, seconds: number, origin: Origin): Promise<string> {
-    const headers = { contentType: getContentType(key) };
+  #sign(key: string, seconds: number, origin: Origin, name = key): Promise<string> {
+    const headers = { contentType: getContentType(name) };
     const sign = () => this.#store.signGet(this.#bucket, key, headers, seconds, origin);
-    return this.#signedUrls.get(`${origin} ${key}`, SIGNATURE_MAX_AGE_MS, sign);
-  }
-
-  async #readPlaylist(job: Job, name: string): Promise<string | undefined> {
-    const buffers = await this.#readText(keys.artifact(job.job, name));
-    return buffers && Buffer.concat(buffers).toString();
+    return this.#signedUrls.get(`${origin} ${seconds} ${key}`, SIGNATURE_MAX_AGE_MS, sign);
   }
 
   /** A key needs a `version`, because a video that is uploaded again can reuse its keys. */

@@ -8,10 +8,10 @@ import { ApiError } from "../common/api-error.ts";
 import { mapConcurrently } from "../common/concurrency.ts";
 import { limitLinkRate } from "../common/open-requests.ts";
 import { ReadCache } from "../common/read-cache.ts";
-import { IMMUTABLE_MAX_AGE_MS, LIVE_MAX_AGE_MS } from "../jobs/actions.ts";
+import { IMMUTABLE_MAX_AGE_MS } from "../jobs/actions.ts";
 import type { JobActions } from "../jobs/actions.ts";
 import type { JobIndex } from "../jobs/job-index.ts";
-import { ARCHIVE_MASTER_PLAYLIST } from "../live/archive.ts";
+import { ARCHIVE_MASTER_PLAYLIST } from "../live/playlists.ts";
 import { isStreamId, refuseUnknownStream } from "../live/streams.ts";
 import type { Streams } from "../live/streams.ts";
 import { isFinished } from "../model/job-state.ts";
@@ -134,9 +134,9 @@ export class Links {
       return name === undefined ? undefined : { id, share, name, job: undefined };
     }
 
-    let job = await index.get(id, IMMUTABLE_MAX_AGE_MS);
+    let job = await index.getWatched(id, IMMUTABLE_MAX_AGE_MS);
     if (!job || !isFinished(job) || !isFor(share, toShareTarget(job))) {
-      job = await index.get(id, LIVE_MAX_AGE_MS);
+      job = await index.getWatched(id);
     }
     if (!job || !isFor(share, toShareTarget(job))) return undefined;
 
@@ -180,13 +180,13 @@ export function describeSharedVideo(
   { share, name, job }: OpenLink,
   broadcast: Job | undefined,
 ): SharedVideo {
-  const live = (job ?? broadcast)?.live;
+  const { job: id = "", live } = job ?? broadcast ?? {};
   return {
     file: name,
     duration_s: job?.duration_s ?? null,
     outputs: job?.outputs ?? [],
     contact_sheet: job?.contact_sheet ?? null,
-    live: live ? { is_playable: live.is_playable, has_ended: live.has_ended } : null,
+    live: live ? { job: id, is_playable: live.is_playable, has_ended: live.has_ended } : null,
     is_stream: !job,
     includes_archive: share.includes_archive,
     is_final: job !== undefined && isFinished(job),

@@ -4,9 +4,9 @@
 // `pipeline/store/src/jobs/rows.rs` reads them in the same way.
 
 import { ApiError } from "../common/api-error.ts";
+import { ReadCache } from "../common/read-cache.ts";
 import type { JobIndex } from "../jobs/job-index.ts";
 import type { Archive, Parts } from "../live/archive.ts";
-import { hasEnded } from "../live/broadcast.ts";
 import { isFinished } from "../model/job-state.ts";
 import { Row } from "../model/schema.ts";
 import type { Job, RowsPage } from "../model/schema.ts";
@@ -22,6 +22,8 @@ const LATEST_SEGMENTS = 15;
 const LATEST_BYTES = 1 << 16;
 /** A search by time reads this much at each step, and ends this near to its target. */
 const PROBE_BYTES = 1 << 14;
+/** The sizes of so many segments are looked up at a time. */
+const SIZE_BATCH = 8;
 const NEWLINE = 10;
 
 /** The first segment that a reader has not finished. `start` is its position in the final file. */
@@ -30,7 +32,7 @@ interface Segment {
   start: number;
 }
 
-/** As text this is `POSITION` or `POSITION-NUMBER-START`. The segment only saves a listing. */
+/** As text this is `POSITION` or `POSITION-NUMBER-START`. The segment only saves requests. */
 interface Cursor {
   position: number;
   segment?: Segment;
@@ -65,6 +67,8 @@ export class Rows {
   readonly #index: JobIndex;
   readonly #parts: Parts;
   readonly #bucket: string;
+  /** The rows of a segment are written only once. */
+  readonly #sizes = new ReadCache<number | undefined>(10_000);
 
   constructor(store: Store, index: JobIndex, parts: Parts, resultsBucket: string) {
     this.#store = store;
@@ -235,9 +239,8 @@ export class Rows {
     const next = formatCursor({ position, segment });
     // The last segment has no rows. Its job may take long to end, during which the stream's next
     // broadcast can have rows.
-    const window = this.#index.cachedLiveWindow(job.job);
-    const lastNumber = window && hasEnded(window) ? window.first + window.segments.length - 1 : NaN;
-    const is_complete = segment.number >= lastNumber;
+    const endNumber = this.#index.cachedWindow(job.job)?.endNumber ?? Infinity;
+    const is_complete = segment.number >= endNumber;
     if (next === after && !is_complete) return undefined;
     // Once the job is closed and its files are deleted, a late attempt could write other rows.
     if (!(await this.#store.head(this.#bucket, keys.open(job.job)))) return undefined;
@@ -257,11 +260,29 @@ export class Rows {
       return { ...cursor, segment: cursor.segment };
     }
 
-    const prefix = keys.live_rows(job.job, name, "");
-    const objects = await this.#store.list(this.#bucket, prefix);
-    const sizes = new Map(
-      objects.map(({ key, bytes }) => [Number(key.slice(prefix.length)), bytes]),
-    );
+    const sizes = new Map<number, number>();
+    const measure = async (number: number) => {
+      const key = keys.live_rows(job.job, name, String(number));
+      const read = async () => (await this.#store.head(this.#bucket, key))?.bytes;
+      const bytes = await this.#sizes.get(
+        key,
+        this.#sizes.last(key) === undefined ? 0 : Infinity,
+        read,
+      );
+      if (bytes !== undefined) sizes.set(number, bytes);
+      return bytes !== undefined;
+    };
+    const measureAll = async (first: number, length: number) =>
+      (await Promise.all(Array.from({ length }, (_, index) => measure(first + index)))).every(
+        Boolean,
+      );
+
+    let next = unarchived.number;
+    while (await measureAll(next, SIZE_BATCH)) next += SIZE_BATCH;
+    const earlier =
+      cursor === "latest" ? Math.min(unarchived.number, LATEST_SEGMENTS - sizes.size) : 0;
+    if (earlier > 0) await measureAll(unarchived.number - earlier, earlier);
+
     const segments = placeSegments(sizes, unarchived);
     if (cursor === "latest") {
       const segment = segments.at(-1 - LATEST_SEGMENTS) ?? segments[0]!;
@@ -291,7 +312,7 @@ function placeSegments(sizes: Map<number, number>, known: Segment): Segment[] {
   return segments;
 }
 
-function parseCursor(text: string): Cursor {
+export function parseCursor(text: string): Cursor {
   const match = /^(\d{1,15})(?:-(\d{1,15})-(\d{1,15}))?$/.exec(text) ?? refuseCursor();
   const position = Number(match[1]);
   if (match[2] === undefined) return { position };

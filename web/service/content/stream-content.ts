@@ -3,34 +3,35 @@
 import { z } from "zod";
 import { ApiError } from "../common/api-error.ts";
 import { ReadCache } from "../common/read-cache.ts";
-import { LIVE_MAX_AGE_MS } from "../jobs/actions.ts";
 import type { JobActions } from "../jobs/actions.ts";
 import type { JobIndex } from "../jobs/job-index.ts";
+import type { Archive, LocatedPart, Parts } from "../live/archive.ts";
 import {
   ARCHIVE_MASTER_PLAYLIST,
-  buildArchiveMaster,
-  buildArchivePlaylist,
-  parseTrackName,
-} from "../live/archive.ts";
-import type { LocatedPart, Parts } from "../live/archive.ts";
+  buildArchivePlaylists,
+  parseArchivedName,
+} from "../live/playlists.ts";
 import { isStreamId, refuseUnknownStream } from "../live/streams.ts";
 import type { Streams } from "../live/streams.ts";
 import type { Job, RowsPage } from "../model/schema.ts";
 import type { Marker } from "../storage/markers.ts";
-import { keys, LAST_UNIX_MS, MAX_EXPORT_HOURS } from "../storage/records.ts";
-import type { Interval } from "../storage/records.ts";
+import { keys, LAST_UNIX_MS, LIVE_RECIPE, MAX_EXPORT_HOURS } from "../storage/records.ts";
+import type { CatalogEntry, Interval } from "../storage/records.ts";
 import type { Origin } from "../storage/s3.ts";
-import { getContentType } from "./job-files.ts";
+import { getContentType, LIVE_GRACE_MS } from "./job-files.ts";
 import type { FileResponse, JobFiles } from "./job-files.ts";
 import type { Rows, RowsRequest } from "./rows.ts";
 
 const HOUR_MS = 3600 * 1000;
 /** A playlist costs one request for each part that is not cached. */
 const MAX_PLAYLIST_HOURS = 1;
-/** All viewers and followers of a stream share one listing of its broadcasts within this time. */
+/** All viewers and followers of a stream share one look for a new broadcast within this time. */
 const BROADCASTS_MAX_AGE_MS = 2000;
 /** A broadcast is registered at most this long after its first frame. */
 const MAX_REGISTRATION_DELAY_MS = 600_000;
+
+const NOTHING_SENT = "The publisher sent no video then.";
+const NO_BROADCAST = "Nothing was sent then, or that broadcast has expired or was deleted.";
 
 export interface StreamPath {
   owner: string;
@@ -44,6 +45,18 @@ interface Cursor {
   sinceUnixMs: number;
 }
 
+interface Broadcasts {
+  /** The record that named the newest broadcast before they were listed. */
+  newest: string | undefined;
+  /** The oldest comes first. */
+  markers: Marker[];
+}
+
+interface VideoArchive {
+  job: Job;
+  archive: Archive;
+}
+
 interface Dependencies {
   index: JobIndex;
   actions: JobActions;
@@ -55,7 +68,7 @@ interface Dependencies {
 
 export class StreamContent {
   readonly #dependencies: Dependencies;
-  readonly #broadcasts = new ReadCache<Marker[]>(1000);
+  readonly #broadcasts = new ReadCache<Broadcasts>(1000);
 
   constructor(dependencies: Dependencies) {
     this.#dependencies = dependencies;
@@ -63,21 +76,23 @@ export class StreamContent {
 
   async findNewestBroadcast(stream: StreamPath): Promise<Job | undefined> {
     const newest = (await this.#listBroadcasts(stream)).at(-1);
-    // The listing can still have a broadcast that was just deleted.
-    const job = newest && (await this.#dependencies.index.get(newest.job, LIVE_MAX_AGE_MS));
-    return job?.owner === stream.owner ? job : undefined;
+    return newest && this.#readBroadcast(stream, newest.job);
   }
 
-  /** Serves the HLS of the newest broadcast, with playlists that its successor continues. */
+  /**
+   * Serves the HLS of the newest broadcast. The names in its playlists begin with its id, so a
+   * player stays with that broadcast up to its end, even if the next one has begun.
+   */
   async serveLive(stream: StreamPath, name: string, origin: Origin): Promise<FileResponse> {
-    const job = await this.findNewestBroadcast(stream);
-    if (!job) throw new ApiError(404, "live-unknown", "Nobody is sending to this stream.");
+    const broadcasts = await this.#listBroadcasts(stream);
+    const [, id = broadcasts.at(-1)?.job, ownName = name] = /^(\w{20})\.(.*)$/.exec(name) ?? [];
+    const index = broadcasts.findIndex(({ job }) => job === id);
+    const replacedUnixMs = broadcasts[index + 1]?.submittedUnixMs ?? Infinity;
+    const isRecent = index >= 0 && replacedUnixMs > Date.now() - LIVE_GRACE_MS;
 
-    // Each broadcast numbers its segments from 0, so their names also have its id.
-    const prefix = `${job.job}.`;
-    const ownName = name.startsWith(prefix) ? name.slice(prefix.length) : name;
-    const succession = { prefix, startUnixMs: job.submitted_unix_ms };
-    return this.#dependencies.files.serveLive(job, ownName, origin, succession);
+    const job = isRecent && (await this.#readBroadcast(stream, id!));
+    if (!job) throw new ApiError(404, "live-unknown", "Nobody is sending to this stream.");
+    return this.#dependencies.files.serveLive(job, ownName, origin, `${job.job}.`);
   }
 
   /** Serves a playlist of an interval, or a file that such a playlist names. */
@@ -89,51 +104,48 @@ export class StreamContent {
   ): Promise<FileResponse> {
     checkDuration(interval, "A playlist", MAX_PLAYLIST_HOURS);
     const broadcasts = await this.#selectBroadcasts(stream, interval);
-    const track = parseTrackName(name);
-    if (track && broadcasts.includes(track.job)) {
-      return this.#dependencies.files.signArchivedTrack(track.key, origin);
+    const file = parseArchivedName(name);
+    if (file && broadcasts.includes(file.job)) {
+      return this.#dependencies.files.signArchived(file.key, name, origin);
     }
 
     const parts: LocatedPart[] = [];
-    for (const job of broadcasts) {
-      const archive = await this.#readArchive(stream, job);
+    const archives = await this.#readArchives(stream, broadcasts);
+    for (const { archive } of archives) {
       parts.push(...(await this.#dependencies.parts.list(archive, interval)));
     }
 
-    const video = buildArchivePlaylist("video", parts, interval) ?? refuseEmptyInterval();
-    const playlists = new Map([
-      [ARCHIVE_MASTER_PLAYLIST, () => buildArchiveMaster(parts)],
-      ["video.m3u8", () => video],
-      ["audio.m3u8", () => buildArchivePlaylist("audio", parts, interval)],
-    ]);
-    const text = playlists.get(name)?.();
+    const playlists = buildArchivePlaylists(parts, interval);
+    if (!playlists) refuseEmptyInterval(await this.#explainAbsence(archives, parts, interval));
+    const text = playlists.get(name);
     if (text) return { text, contentType: getContentType(name) };
     throw new ApiError(404, "file-unknown", `The master playlist is ${ARCHIVE_MASTER_PLAYLIST}.`);
   }
 
   /** Submits a job that makes a video of an interval, which ends now at the latest. */
-  async export(stream: StreamPath, wanted: Interval): Promise<string> {
+  async export(stream: StreamPath, wanted: Interval, recipe?: CatalogEntry): Promise<string> {
     const { actions, parts, streams } = this.#dependencies;
     const interval = { ...wanted, to_unix_ms: Math.min(wanted.to_unix_ms, Date.now()) };
     checkDuration(interval, "An export", MAX_EXPORT_HOURS);
 
     const broadcasts = await this.#selectBroadcasts(stream, interval);
-    if (!broadcasts.length) refuseEmptyInterval();
+    if (!broadcasts.length) refuseEmptyInterval(NO_BROADCAST);
     let bytes = 0;
-    for (const job of broadcasts) {
-      bytes += await parts.measure(await this.#readArchive(stream, job), interval);
+    for (const { archive } of await this.#readArchives(stream, broadcasts)) {
+      bytes += await parts.measure(archive, interval);
     }
 
     const name = (await streams.readName(stream.owner, stream.id)) ?? stream.id;
     const startMinute = new Date(interval.from_unix_ms).toISOString().slice(0, 16);
     const title = `Export of ${name.replaceAll("/", " ")}, ${startMinute.replace("T", " ")} UTC`;
     const source = { owner: stream.owner, stream: stream.id, title, export: interval };
-    return actions.export(source, bytes);
+    const settings = { recipe: recipe?.name ?? LIVE_RECIPE, recipe_version: recipe?.version };
+    return actions.export({ ...source, ...settings }, bytes);
   }
 
   /** `is_complete` means that no broadcast runs. A later one continues at `next`. */
   async readRows(stream: StreamPath, name: string, request: RowsRequest): Promise<RowsPage> {
-    const { actions, rows } = this.#dependencies;
+    const { rows } = this.#dependencies;
     const cursor = request.after
       ? parseCursor(request.after)
       : { sinceUnixMs: request.sinceUnixMs ?? 0 };
@@ -142,7 +154,9 @@ export class StreamContent {
     const current = broadcasts[index];
     if (!current) return { rows: [], next: formatCursor(cursor), is_complete: true };
 
-    const job = await actions.getForLivePlayback(stream.owner, current.job);
+    const job = await this.#readBroadcast(stream, current.job);
+    if (!job) return this.readRows(stream, name, request);
+
     // An earlier broadcast may have lacked these rows, or have ended without any segment.
     const hasRows = (job.live?.rows?.names ?? job.archive?.rows)?.includes(name);
     const page =
@@ -167,11 +181,26 @@ export class StreamContent {
     if (!isStreamId(id)) refuseUnknownStream();
 
     const prefix = keys.broadcasts(owner, id);
-    return this.#broadcasts.get(prefix, BROADCASTS_MAX_AGE_MS, async () => {
-      const markers = await Array.fromAsync(index.scanMarkers(prefix));
-      const exists = markers.length > 0 || (await streams.readName(owner, id)) !== undefined;
-      return exists ? markers.reverse() : refuseUnknownStream();
+    const { markers } = await this.#broadcasts.get(prefix, BROADCASTS_MAX_AGE_MS, async (last) => {
+      const newest = await streams.readNewestBroadcast(owner, id);
+      const isCurrent = last && last.newest === newest;
+      const broadcasts = isCurrent
+        ? last
+        : { newest, markers: (await Array.fromAsync(index.scanMarkers(prefix))).reverse() };
+      const exists = broadcasts.markers.length || (await streams.readName(owner, id)) !== undefined;
+      return exists ? broadcasts : refuseUnknownStream();
     });
+    return markers;
+  }
+
+  /** Returns undefined for a broadcast that was deleted, and takes it off the stream's list. */
+  async #readBroadcast({ owner, id }: StreamPath, jobId: string): Promise<Job | undefined> {
+    const job = await this.#dependencies.index.getWatched(jobId);
+    if (job?.owner === owner) return job;
+
+    const cached = this.#broadcasts.last(keys.broadcasts(owner, id));
+    if (cached) cached.markers = cached.markers.filter((marker) => marker.job !== jobId);
+    return undefined;
   }
 
   /** Returns the jobs of the broadcasts that can have video from an interval. */
@@ -183,9 +212,48 @@ export class StreamContent {
     return selected.map(({ job }) => job);
   }
 
-  async #readArchive({ owner }: StreamPath, job: string) {
-    await this.#dependencies.actions.getForLivePlayback(owner, job);
-    return this.#dependencies.index.cachedArchive(job, "video");
+  async #readArchives(stream: StreamPath, ids: string[]): Promise<VideoArchive[]> {
+    const { index, parts } = this.#dependencies;
+    const archives: VideoArchive[] = [];
+    for (const id of ids) {
+      const job = await this.#readBroadcast(stream, id);
+      if (job)
+        archives.push({ job, archive: await parts.extend(index.cachedArchive(id, "video")) });
+    }
+    return archives;
+  }
+
+  /** Says why an interval has no video. `overlapping` are its parts. */
+  async #explainAbsence(
+    archives: VideoArchive[],
+    overlapping: LocatedPart[],
+    { from_unix_ms, to_unix_ms }: Interval,
+  ): Promise<string> {
+    const { index, parts } = this.#dependencies;
+    const last = archives.findLast(({ job }) => job.submitted_unix_ms < to_unix_ms);
+    if (!last || from_unix_ms > Date.now()) return NO_BROADCAST;
+
+    const { job, archive } = last;
+    const input = index.cachedBroadcast(job.job);
+    if (input?.renditions === 0) return "The stream's recipe keeps no video.";
+    if (overlapping.some(({ video, audio }) => !video && !audio)) {
+      return "It was not recorded, because the quota was full.";
+    }
+
+    if (from_unix_ms < archive.end.unix_ms) {
+      const next = await parts.find(archive, (end) => end.unix_ms <= from_unix_ms);
+      const isMissing = !next || next.start.unix_ms > from_unix_ms;
+      return isMissing ? "It has expired, or was deleted to make room." : NOTHING_SENT;
+    }
+    if (!job.live) return NO_BROADCAST;
+    if (input?.hides_original) return "It is not archived yet, or the transform is behind.";
+
+    // The segment after the newest one may be arriving.
+    const newest = index.cachedWindow(job.job)?.entries.at(-1)?.stored;
+    const sentUnixMs = (newest?.unix_ms ?? Infinity) + 2000 * (input?.target_s ?? 0);
+    return from_unix_ms < sentUnixMs
+      ? "It is not archived yet, which takes a minute."
+      : NOTHING_SENT;
   }
 }
 
@@ -202,8 +270,10 @@ function findBroadcast(broadcasts: Marker[], { job, sinceUnixMs }: Cursor): numb
   throw new ApiError(410, "rows-expired", `${problem} Continue with ?since_unix_ms=TIME.`);
 }
 
-function parseCursor(text: string): Cursor {
-  const match = /^(?:([0-9a-f]{20})(?:-(\d+(?:-\d+-\d+)?))?)?(?:-?s(\d{1,15}))?$/.exec(text);
+/** tests/cases/archive.json keeps this in step with Rust. */
+export function parseCursor(text: string): Cursor {
+  const pattern = /^(?:([0-9a-f]{20})(?:-(\d+(?:-\d+-\d+)?))?(?:-(?=s)|$))?(?:s(\d{1,15}))?$/;
+  const match = text && pattern.exec(text);
   if (match) return { job: match[1], after: match[2], sinceUnixMs: Number(match[3] ?? 0) };
   throw new ApiError(400, "bad-request", "after: expected `next` of an earlier response.");
 }
@@ -230,7 +300,7 @@ function checkDuration(interval: Interval, subject: string, maxHours: number): v
   throw new ApiError(400, "bad-request", message);
 }
 
-function refuseEmptyInterval(): never {
+function refuseEmptyInterval(cause: string): never {
   const problem = "The stream's archive has no video from this time.";
-  throw new ApiError(404, "archive-empty", `${problem} The last minute is not archived yet.`);
+  throw new ApiError(404, "archive-empty", `${problem} ${cause}`);
 }

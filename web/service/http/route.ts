@@ -51,7 +51,7 @@ type ResponseKind = z.ZodType | "file" | "events";
 interface Operation<Query, Body, Result> {
   /** Generated clients name their method after this. */
   id: string;
-  method: "GET" | "POST" | "DELETE";
+  method: "GET" | "POST" | "PATCH" | "DELETE";
   path: string;
   summary: string;
   /** The default is `user`. */

@@ -3,7 +3,7 @@
 import { z } from "zod";
 import { parseInterval } from "../content/stream-content.ts";
 import type { StreamPath } from "../content/stream-content.ts";
-import { checkLiveRecipe } from "../jobs/recipes.ts";
+import { checkLiveRecipe, findRecipe } from "../jobs/recipes.ts";
 import {
   Empty,
   JobReference,
@@ -11,6 +11,7 @@ import {
   NewStream,
   RowsPage,
   Stream,
+  StreamChanges,
   StreamList,
   StreamWithKey,
 } from "../model/schema.ts";
@@ -68,6 +69,20 @@ function defineManagementRoutes({ streams, recipes, links }: Services): Route[] 
     ),
     defineRoute(
       {
+        id: "changeStream",
+        method: "PATCH",
+        path: STREAM,
+        summary: "Changes the recipe, which ends a broadcast, or the whole archive's retention.",
+        body: StreamChanges,
+        response: Stream,
+      },
+      async ({ owner, parameter, body }) => {
+        if (typeof body.recipe === "string") checkLiveRecipe(await recipes(), body.recipe);
+        return streams.change(owner, parameter("stream"), body);
+      },
+    ),
+    defineRoute(
+      {
         id: "replaceStreamKey",
         method: "POST",
         path: `${STREAM}/key`,
@@ -94,7 +109,7 @@ function defineManagementRoutes({ streams, recipes, links }: Services): Route[] 
   ];
 }
 
-function defineContentRoutes({ content }: Services): Route[] {
+function defineContentRoutes({ content, recipes }: Services): Route[] {
   return [
     defineRoute(
       {
@@ -144,7 +159,11 @@ function defineContentRoutes({ content }: Services): Route[] {
         body: NewExport,
         response: JobReference,
       },
-      async (request) => ({ job: await content.export(getPath(request), request.body) }),
+      async (request) => {
+        const { recipe: name, ...interval } = request.body;
+        const recipe = name === undefined ? undefined : findRecipe(await recipes(), name);
+        return { job: await content.export(getPath(request), interval, recipe) };
+      },
     ),
   ];
 }

@@ -1,36 +1,42 @@
 // What a user can do with a job: read, cancel, retry and delete it.
 
-import { randomUUID } from "node:crypto";
 import path from "node:path";
 import type { Accounts } from "../access/accounts.ts";
 import { Shares, toShareTarget } from "../access/shares.ts";
 import { ApiError } from "../common/api-error.ts";
+import { waitBriefly } from "../common/concurrency.ts";
 import { isFinished } from "../model/job-state.ts";
 import type { Job } from "../model/schema.ts";
-import { computeBroadcastJobId, isRetry, isVisible, sanitizeFileName } from "../storage/ids.ts";
+import {
+  computeBroadcastJobId,
+  isJobId,
+  isRetry,
+  isVisible,
+  sanitizeFileName,
+} from "../storage/ids.ts";
 import { formatUrl, isFromStream, isImport, isUpload } from "../storage/input.ts";
-import { computeRank, listMarkerKeys, outputSizePrefix } from "../storage/markers.ts";
-import { EXPORT_OUTPUT, EXPORT_SPEC, keys, LIVE_RECIPE, RETRY_PREFIX } from "../storage/records.ts";
-import type {
-  Broadcast,
-  CancelRequest,
-  Interval,
-  Plan,
-  Submitted,
-  Upload,
-} from "../storage/records.ts";
+import {
+  computeRank,
+  getStreamMarkerKey,
+  listMarkerKeys,
+  outputSizePrefix,
+} from "../storage/markers.ts";
+import { keys, RETRY_PREFIX } from "../storage/records.ts";
+import type { Broadcast, CancelRequest, Interval, Submitted, Upload } from "../storage/records.ts";
 import type { Store } from "../storage/s3.ts";
 import type { Imports } from "./imports.ts";
 import { OPEN_MAX_AGE_MS } from "./job-index.ts";
 import type { JobIndex } from "./job-index.ts";
 import type { Quota } from "./quota.ts";
+import { Retries } from "./retries.ts";
 
 /** The outputs of a job that is done never change, and neither do the playlists of a preview. */
 export const IMMUTABLE_MAX_AGE_MS = 60_000;
-/** All viewers of a broadcast share one read of its records within this time. */
-export const LIVE_MAX_AGE_MS = 250;
+/** In the cluster's bucket, this has the time of submission of each job that is being deleted. */
+const DELETIONS = "web/deletions/";
 
-type Export = Omit<Broadcast, "started_unix_ms"> & { export: Interval };
+type Export = Omit<Broadcast, "started_unix_ms"> &
+  Pick<Submitted, "recipe" | "recipe_version"> & { export: Interval };
 
 interface Dependencies {
   store: Store;
@@ -47,6 +53,7 @@ export class JobActions {
   readonly #index: JobIndex;
   readonly #imports: Imports;
   readonly #quota: Quota;
+  readonly #retries: Retries;
   readonly #buckets: Dependencies["buckets"];
 
   constructor({ store, index, accounts, quota, imports, buckets }: Dependencies) {
@@ -55,6 +62,7 @@ export class JobActions {
     this.#index = index;
     this.#imports = imports;
     this.#quota = quota;
+    this.#retries = new Retries(store, index, buckets.results);
     this.#buckets = buckets;
   }
 
@@ -71,7 +79,7 @@ export class JobActions {
 
   /** Like `get`, but the viewers of a broadcast share their reads. */
   async getForLivePlayback(user: string, id: string): Promise<Job> {
-    return this.#requireVisible(user, await this.#index.get(id, LIVE_MAX_AGE_MS));
+    return this.#requireVisible(user, await this.#index.getWatched(id));
   }
 
   /** Like `get`, but caches a job briefly while its preview can be played. */
@@ -115,7 +123,7 @@ export class JobActions {
     this.#index.invalidate([keys.cancel(id)]);
   }
 
-  /** Resumes a job that is held, or starts a new one with the same source. Returns its id. */
+  /** Resumes a job that is held, or starts a new one with the same source, unless one is open. */
   async retry(owner: string, id: string): Promise<string> {
     const job = await this.getOwned(owner, id);
     if (job.reason_code === "held") {
@@ -130,24 +138,23 @@ export class JobActions {
       );
     }
 
+    return this.#retries.ensure(id, (request) => this.#resubmit(job, request));
+  }
+
+  async #resubmit(job: Job, request: string): Promise<string> {
+    const { job: id, owner } = job;
     const submitted = this.#index.cachedSubmission(id);
     if (submitted && isImport(submitted)) {
       const { recipe, recipe_version, edits, metadata } = submitted;
       const source = formatUrl({ bucket: submitted.source.bucket, prefix: submitted.source.key });
       const destination = job.destination ?? undefined;
-      return this.#imports.submit(owner, {
-        recipe,
-        recipe_version,
-        edits,
-        metadata,
-        source,
-        destination,
-      });
+      const wanted = { recipe, recipe_version, edits, metadata, source, destination };
+      return this.#imports.submit(owner, wanted, request);
     }
     if (submitted && isFromStream(submitted) && submitted.export) {
-      const { stream, title, export: interval } = submitted;
+      const { stream, title, recipe, recipe_version, export: interval } = submitted;
       const bytes = job.outputs.reduce((sum, output) => sum + output.bytes, 0);
-      return this.export({ owner, stream, title, export: interval }, bytes);
+      return this.export({ owner, stream, title, recipe, recipe_version, export: interval }, bytes);
     }
 
     const problem = "The original file no longer exists on the server. Upload it again.";
@@ -155,50 +162,74 @@ export class JobActions {
     if (!original) throw new ApiError(410, "source-gone", problem);
 
     const name = sanitizeFileName(path.posix.basename(original.key));
-    const key = `${owner}/${RETRY_PREFIX}${randomUUID()}/${name}`;
+    const key = `${owner}/${RETRY_PREFIX}${request}/${name}`;
     return this.#quota.whileReserved(owner, key, original.size, async () => {
-      await this.#store.copy(this.#buckets.uploads, original.key, key);
+      const { uploads } = this.#buckets;
+      const isCopied = await this.#store.head(uploads, key);
+      if (!isCopied) await this.#store.copy(uploads, original.key, key);
       const newId = await this.#index.register(key);
       if (!newId) throw new ApiError(410, "source-gone", problem);
       return newId;
     });
   }
 
-  /** Does the same as `begin_export` in pipeline/transcode, if the quota has room for `bytes`. */
+  /** Submits an export, if the quota has room for `bytes`. The Lambda `ingest` plans it. */
   async export(source: Export, bytes: number): Promise<string> {
-    const { owner, stream } = source;
+    const { owner } = source;
     const { results } = this.#buckets;
-    const now = Date.now();
-    const broadcast = { ...source, started_unix_ms: now };
+    const broadcast = { ...source, started_unix_ms: Date.now() };
     const job = computeBroadcastJobId(broadcast);
-    const submitted: Submitted = { ...broadcast, job, recipe: LIVE_RECIPE, submitted_unix_ms: now };
-    const input = { stream, ...source.export };
-    const plan: Plan = { job, owner, input, outputs: [EXPORT_OUTPUT], spec: EXPORT_SPEC };
+    const submitted = { ...broadcast, job, submitted_unix_ms: broadcast.started_unix_ms };
 
     await this.#quota.whileReserved(owner, `${owner}/${job}`, bytes, async () => {
-      await this.#store.put(results, keys.plan(job), JSON.stringify(plan));
+      // The marker keeps the retention away, so it precedes the reference, which begins the job.
+      await this.#store.put(results, getStreamMarkerKey(submitted), "");
+      await this.#store.putIfAbsent(results, keys.reference(job), JSON.stringify(submitted));
       await this.#index.submit(submitted);
     });
     return job;
   }
 
+  /** The job is gone when this returns, but the deletion of many files goes on. */
   async delete(owner: string, id: string): Promise<Job> {
     const job = await this.getOwned(owner, id);
     if (!isFinished(job)) {
       throw new ApiError(409, "job-open", "This video is still being processed. Cancel it first.");
     }
-    await this.purge(job);
+    await this.#deleteRecords(job);
+    await waitBriefly(this.#deleteFiles(id));
     return job;
   }
 
-  /**
-   * Deletes the original, the results, the markers and the records of a job that was just read. It
-   * can be repeated after a failure, because the records that identify the job are deleted last.
-   */
+  /** Deletes all that belongs to a job that was just read. */
   async purge(job: Job): Promise<void> {
+    await this.#deleteRecords(job);
+    await this.#deleteFiles(job.job);
+  }
+
+  /** Completes the deletions that a failure or a restart has interrupted. */
+  async resumeDeletions(): Promise<void> {
+    const { cluster } = this.#buckets;
+    for (const { key } of await this.#store.list(cluster, DELETIONS)) {
+      const id = key.slice(DELETIONS.length);
+      const job = await this.#index.get(id);
+      const submittedUnixMs = await this.#store.read(cluster, key);
+      if (!isJobId(id) || submittedUnixMs === undefined) continue;
+
+      if (!job) await this.#deleteFiles(id);
+      else if (job.submitted_unix_ms === Number(submittedUnixMs)) await this.purge(job);
+      // The same upload has become a job again.
+      else await this.#store.delete(cluster, [key]);
+    }
+  }
+
+  /** Deletes the original, the link, the markers and the records, so that nobody sees the job. */
+  async #deleteRecords(job: Job): Promise<void> {
     const { job: id, owner } = job;
-    const { uploads, results } = this.#buckets;
+    const { uploads, results, cluster } = this.#buckets;
     const submitted = this.#index.cachedSubmission(id);
+    await this.#store.put(cluster, DELETIONS + id, String(job.submitted_unix_ms));
+
     const original = await this.#findOriginal(id);
     // This marker comes first, so that the copy is counted at every moment (quota.ts).
     if (original && isRetry(original.key)) {
@@ -208,19 +239,24 @@ export class JobActions {
       await this.#store.put(results, marker, "");
     }
     if (original) await this.#store.delete(uploads, [original.key]);
-    if (submitted && isImport(submitted)) await this.#store.delete(results, [keys.reference(id)]);
+    if (submitted && !isUpload(submitted)) await this.#store.delete(results, [keys.reference(id)]);
     await this.#shares.delete(toShareTarget(job));
 
     const finalKeys = [keys.closed(id), keys.submitted(id)];
-    const prefixes = [keys.output(id, ""), keys.archive(id), keys.work(id), keys.records(id)];
-    if (submitted) prefixes.push(outputSizePrefix(submitted));
-    for (const prefix of prefixes) {
-      await this.#store.deleteAll(results, prefix, finalKeys);
+    await this.#store.deleteAll(results, keys.records(id), finalKeys);
+    if (submitted) {
+      await this.#store.deleteAll(results, outputSizePrefix(submitted));
+      await this.#store.delete(results, listMarkerKeys(submitted));
     }
-
-    if (submitted) await this.#store.delete(results, listMarkerKeys(submitted));
     await this.#store.delete(results, finalKeys);
     this.#index.invalidate(finalKeys);
+  }
+
+  async #deleteFiles(id: string): Promise<void> {
+    for (const prefix of [keys.output(id, ""), keys.archive(id), keys.work(id)]) {
+      await this.#store.deleteAll(this.#buckets.results, prefix);
+    }
+    await this.#store.delete(this.#buckets.cluster, [DELETIONS + id]);
   }
 
   /** Deletes what an owner has besides jobs: the images of watermarks, and the search index. */

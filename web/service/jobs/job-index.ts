@@ -10,6 +10,8 @@ import { log } from "../common/log.ts";
 import { ReadCache } from "../common/read-cache.ts";
 import { EMPTY_SERIES } from "../live/archive.ts";
 import type { Archive, Series } from "../live/archive.ts";
+import { Windows } from "../live/window.ts";
+import type { Window } from "../live/window.ts";
 import { isFinished } from "../model/job-state.ts";
 import type { Job, JobPage } from "../model/schema.ts";
 import { isJobId, isVisible } from "../storage/ids.ts";
@@ -24,8 +26,8 @@ import { listMarkerKeys, newestFirst, parseMarker } from "../storage/markers.ts"
 import type { Marker } from "../storage/markers.ts";
 import { schemas } from "../storage/record-store.ts";
 import { keys, SHARED } from "../storage/records.ts";
-import type { JobSummary, Live, Submitted } from "../storage/records.ts";
-import type { Store } from "../storage/s3.ts";
+import type { JobSummary, Plan, PlannedBroadcast, Submitted } from "../storage/records.ts";
+import type { ListedObject, Store } from "../storage/s3.ts";
 import { buildJob, describeUpload } from "./job.ts";
 import type { Records } from "./job.ts";
 
@@ -36,6 +38,9 @@ export const OPEN_MAX_AGE_MS = 700;
 const FEED_MAX_AGE_MS = 10_000;
 /** A closed job is cached longer, because only its share link can change. */
 const CLOSED_MAX_AGE_MS = 10_000;
+/** Viewers share a read for this long, or for longer if the job changes only once a minute. */
+const WATCHED_MAX_AGE_MS = 1000;
+const CALM_MAX_AGE_MS = 5000;
 /** Markers change at most this long after a record, and the feed does not report them. */
 const MARKER_DELAY_MS = 3000;
 
@@ -48,6 +53,7 @@ interface Entry extends Records {
 }
 
 export class JobIndex {
+  readonly windows: Windows;
   readonly #store: Store;
   readonly #shares: Shares;
   readonly #buckets: Buckets;
@@ -62,16 +68,37 @@ export class JobIndex {
   #unsettledUntil = 0;
 
   constructor(store: Store, buckets: Buckets, accounts: Accounts) {
+    this.windows = new Windows(store, buckets.results);
     this.#store = store;
     this.#shares = new Shares(store, buckets.cluster, accounts);
     this.#buckets = buckets;
   }
 
   /** Reads a job from S3, unless it was read within the last `maxAgeMs`. */
-  async get(id: string, maxAgeMs = 0): Promise<Job | undefined> {
+  get(id: string, maxAgeMs = 0): Promise<Job | undefined> {
+    return this.#get(id, maxAgeMs, () => this.#store.list(this.#buckets.results, keys.records(id)));
+  }
+
+  /** Like `get`, but for viewers. It lists nothing, because that costs as much as twelve reads. */
+  getWatched(id: string, maxAgeMs?: number): Promise<Job | undefined> {
+    const last = this.#entries.last(id);
+    const isCalm = last?.closed ?? last?.window?.entries.length;
+    maxAgeMs ??= isCalm ? CALM_MAX_AGE_MS : WATCHED_MAX_AGE_MS;
+
+    const find = async (key: string) => {
+      const head = await this.#store.head(this.#buckets.results, key);
+      return head ? [{ ...head, key }] : [];
+    };
+    const records = [keys.submitted, keys.plan, keys.result, keys.closed, keys.cancel];
+    return this.#get(id, maxAgeMs, async () =>
+      (await Promise.all(records.map((toKey) => find(toKey(id))))).flat(),
+    );
+  }
+
+  async #get(id: string, maxAgeMs: number, findRecords: () => Promise<ListedObject[]>) {
     if (!isJobId(id)) return undefined;
-    const entry = await this.#entries.get(id, maxAgeMs, (cached) => this.#readEntry(id, cached));
-    return entry?.job;
+    const read = async (cached?: Entry) => this.#readEntry(id, await findRecords(), cached);
+    return (await this.#entries.get(id, maxAgeMs, read))?.job;
   }
 
   /** Returns a job in a state that is recent enough to show in the web app. */
@@ -85,9 +112,21 @@ export class JobIndex {
     return this.#entries.last(id)?.submitted;
   }
 
-  /** Returns the playable segments of a broadcast that was just read. */
-  cachedLiveWindow(id: string): Live | undefined {
-    return this.#entries.last(id)?.result?.live ?? undefined;
+  /** Returns the plan's input of a broadcast that was just read. */
+  cachedBroadcast(id: string): PlannedBroadcast | undefined {
+    return getPlannedBroadcast(this.#entries.last(id)?.plan);
+  }
+
+  /** Returns the window of an open broadcast as it was when its job was read. */
+  cachedWindow(id: string): Window | undefined {
+    return this.#entries.last(id)?.window;
+  }
+
+  /** Returns the current window of a broadcast that was just read. */
+  async readWindow(id: string): Promise<Window | undefined> {
+    const entry = this.#entries.last(id);
+    const input = getPlannedBroadcast(entry?.plan);
+    return input && this.windows.read(id, input, entry?.closed ?? entry?.result);
   }
 
   /** Returns the archive of a broadcast that was just read. */
@@ -249,10 +288,13 @@ export class JobIndex {
     return listed.map(({ key }) => key);
   }
 
-  /** Lists the records of a job, and reads those that differ from `previous`. */
-  async #readEntry(id: string, previous: Entry | undefined): Promise<Entry | undefined> {
+  /** Reads those of the job's `listed` records that differ from `previous`. */
+  async #readEntry(
+    id: string,
+    listed: ListedObject[],
+    previous: Entry | undefined,
+  ): Promise<Entry | undefined> {
     const { results } = this.#buckets;
-    const listed = await this.#store.list(results, keys.records(id));
     const etags = new Map(listed.map(({ key, etag }) => [key, etag]));
     // `closed.json` has everything that `result.json` has.
     if (etags.has(keys.closed(id))) etags.delete(keys.result(id));
@@ -307,7 +349,9 @@ export class JobIndex {
     };
     const share = canBeShared ? await this.#shares.find(target) : undefined;
     const cancelRequested = etags.has(keys.cancel(id));
-    const records = { submitted, plan, result, closed, cancelRequested, share, damaged };
+    const input = closed ? undefined : getPlannedBroadcast(plan);
+    const window = input && (await this.windows.read(id, input, result));
+    const records = { submitted, plan, result, closed, window, cancelRequested, share, damaged };
     return { ...records, etags, job: buildJob(records) };
   }
 
@@ -330,6 +374,10 @@ export class JobIndex {
 
 const ClosedState = z.object({ job: z.string(), state: z.enum(["done", "failed", "cancelled"]) });
 const FinalResult = schemas.Closed.refine(({ state }) => state !== "processing");
+
+function getPlannedBroadcast(plan: Plan | undefined): PlannedBroadcast | undefined {
+  return plan && "renditions" in plan.input ? plan.input : undefined;
+}
 
 function parseOwn<T extends { job: string }>(id: string, schema: ZodType<T>, value: object): T {
   const record = schema.parse(value);

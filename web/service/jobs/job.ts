@@ -3,7 +3,8 @@
 import { unescape } from "node:querystring";
 import { z } from "zod";
 import { summarizeShare } from "../access/shares.ts";
-import { hasEnded } from "../live/broadcast.ts";
+import { isPlayable } from "../live/playlists.ts";
+import type { Window } from "../live/window.ts";
 import { Edits } from "../model/schema.ts";
 import type { Job, JobState, Metadata, NewUpload } from "../model/schema.ts";
 import { computeUploadJobId, encodeFileName, encodeMetadata } from "../storage/ids.ts";
@@ -51,6 +52,8 @@ export interface Records {
   plan: Plan | undefined;
   result: JobResult | undefined;
   closed: Closed | undefined;
+  /** Only a broadcast has this, from its plan until it is closed. */
+  window?: Window | undefined;
   cancelRequested: boolean;
   share: Share | undefined;
   /** The keys of the damaged records. */
@@ -68,6 +71,7 @@ export function buildJob(records: Records): Job {
   const damage = records.damaged.map((key) => `The record ${key} is damaged.`);
   const destination = isImport(submitted) ? submitted.destination : undefined;
   const failureCode = result?.state === "failed" ? (result.reason_code ?? "bug") : undefined;
+  const archived = [result?.archive?.video, result?.archive?.rows].find((end) => end?.part);
 
   return {
     job: id,
@@ -91,9 +95,7 @@ export function buildJob(records: Records): Job {
     is_audio_only: Boolean(result?.audio && !result.video),
     is_broadcast: isBroadcast(submitted),
     stream: isFromStream(submitted) ? submitted.stream : null,
-    archive: result?.archive?.video.part
-      ? { end_unix_ms: result.archive.video.unix_ms, rows: listRowsNames(plan) }
-      : null,
+    archive: archived ? { end_unix_ms: archived.unix_ms, rows: listRowsNames(plan) } : null,
     // The worker is left out, because only administrators may see instances.
     failed_attempts: (result?.failed_attempts ?? []).map(({ task, attempt, reason }) => ({
       task,
@@ -130,16 +132,18 @@ function listRowsNames(plan: Plan | undefined): string[] {
   return (plan?.outputs ?? []).filter(({ kind }) => kind === "rows").map(({ name }) => name);
 }
 
-function getLiveStatus({ submitted, plan, result, closed }: Records): Job["live"] {
+function getLiveStatus({ submitted, plan, result, closed, window }: Records): Job["live"] {
   if (!isBroadcast(submitted) || closed) return null;
-  const live = result?.live;
+  // The newest segment is known even while no driver runs.
+  const newest = window?.entries.findLast(({ stored }) => stored)?.stored;
+  const rows = window?.progress?.rows;
+  const arrivedS = newest ? newest.start_s + newest.duration_s : 0;
+  const lag_s = Math.round(Math.max(rows?.lag_s ?? 0, arrivedS - (rows?.end_s ?? 0)));
   const names = listRowsNames(plan);
-  const hasVideo = plan && "renditions" in plan.input && plan.input.renditions > 0;
-  const lag_s = Math.round(live?.rows?.lag_s ?? 0);
   return {
-    is_playable: Boolean(hasVideo && live?.segments.length),
-    has_ended: live ? hasEnded(live) : Boolean(result && result.state !== "processing"),
-    notes: live?.notes ?? [],
+    is_playable: window !== undefined && isPlayable(window),
+    has_ended: window?.hasEnded ?? Boolean(result && result.state !== "processing"),
+    notes: [...new Set([...(window?.progress?.notes ?? []), ...(newest?.notes ?? [])])],
     ...(names.length ? { rows: { names, lag_s } } : {}),
   };
 }
@@ -198,7 +202,11 @@ function parseEdits({ edits }: JobSettings): Edits {
 }
 
 /** Creates the record that makes an upload visible as a job. */
-export function describeUpload(bucket: string, key: string, head: ObjectHead): Submitted {
+export function describeUpload(
+  bucket: string,
+  key: string,
+  head: Omit<ObjectHead, "modifiedUnixMs">,
+): Submitted {
   const { etag, bytes, metadata } = head;
   const recipe = metadata[RECIPE_METADATA] || DEFAULT_RECIPE;
   const edits = metadata[EDITS_METADATA] || undefined;

@@ -1,24 +1,14 @@
-// Reads the parts in which a broadcast is archived (docs/internals/live.md), and makes playlists of
-// them. `pipeline/transcode/src/archive.rs` reads them for Rust.
+// Reads the parts in which a broadcast is archived (docs/internals/live.md).
+// tests/cases/archive.json keeps the search in step with that of Rust.
 
 import { ReadCache } from "../common/read-cache.ts";
 import { isArtifactName } from "../storage/artifact-names.ts";
 import { schemas } from "../storage/record-store.ts";
 import { keys } from "../storage/records.ts";
-import type {
-  ArchivedTrack,
-  ArchiveEnds,
-  ArchivePart,
-  ArchivePosition,
-  Interval,
-} from "../storage/records.ts";
+import type { ArchiveEnds, ArchivePart, ArchivePosition, Interval } from "../storage/records.ts";
 import type { Store } from "../storage/s3.ts";
 
-export const ARCHIVE_MASTER_PLAYLIST = "archive.m3u8";
-/** The media playlists, and the rendition that each one has. */
-const RENDITIONS = { video: "v0", audio: "a0" } as const;
-export type TrackKind = keyof typeof RENDITIONS;
-
+export type TrackKind = "video" | "audio";
 export type Series = keyof ArchiveEnds;
 
 export const EMPTY_SERIES: ArchivePosition = {
@@ -31,10 +21,13 @@ export const EMPTY_SERIES: ArchivePosition = {
 
 /** A part never changes, but it expires. */
 const PART_MAX_AGE_MS = 60_000;
+/** A part that is missing may be about to be written. */
+const MISSING_MAX_AGE_MS = 1000;
 const CACHED_PARTS = 2000;
-const PART_DIGITS = 9;
+/** So many adjacent indexes can be missing or damaged without hiding other parts. */
+const MAX_MISSING_PARTS = 2;
 
-/** One series of a broadcast's archive, up to where its job's result says that it ends. */
+/** One series of a broadcast's archive, and where it ends. */
 export interface Archive {
   job: string;
   series: Series;
@@ -43,6 +36,29 @@ export interface Archive {
 
 export interface LocatedPart extends ArchivePart {
   job: string;
+}
+
+/** Formats the number of a part or a segment for its key. */
+export const formatNumber = (number: number) => String(number).padStart(9, "0");
+
+/** Workers can write a codec's name, which becomes part of a playlist. */
+export const isCodecName = (name?: string | null) => /^[\w.-]{0,64}$/.test(name ?? "");
+
+/** Finds the first number from `first` on that does not exist, in logarithmic time. */
+export async function searchEnd(first: number, exists: (number: number) => Promise<boolean>) {
+  let low = first;
+  let high = first;
+  while (await exists(high)) {
+    low = high + 1;
+    high = low + (high - first);
+  }
+
+  while (low < high) {
+    const middle = Math.floor((low + high) / 2);
+    if (await exists(middle)) low = middle + 1;
+    else high = middle;
+  }
+  return low;
 }
 
 export class Parts {
@@ -55,7 +71,16 @@ export class Parts {
     this.#bucket = resultsBucket;
   }
 
-  /** Finds the first part that has not expired and for which `isBefore` is false. */
+  /** Adds the parts that live ingest has written since the job's result. */
+  async extend(archive: Archive): Promise<Archive> {
+    const endless = { ...archive, end: { ...archive.end, part: Infinity } };
+    const exists = async (number: number) => Boolean(await this.#readNext(endless, number));
+    const count = await searchEnd(archive.end.part, exists);
+    const last = count > archive.end.part ? await this.#read(endless, count - 1) : undefined;
+    return last ? { ...archive, end: last.end } : archive;
+  }
+
+  /** Finds the first intact part that has not expired and for which `isBefore` is false. */
   async find(archive: Archive, isBefore: (end: ArchivePosition) => boolean) {
     if (isBefore(archive.end)) return undefined;
 
@@ -64,17 +89,24 @@ export class Parts {
     while (low < high) {
       const middle = Math.floor((low + high) / 2);
       const part = await this.#readNext(archive, middle);
-      if (part && !isBefore(part.end)) high = middle;
-      else low = middle + 1;
+      // More missing parts than damage explains have expired, and so have all before them.
+      const isTooEarly = part ? isBefore(part.end) : middle + MAX_MISSING_PARTS < archive.end.part;
+      if (isTooEarly) low = middle + 1;
+      else high = middle;
     }
     return this.#readNext(archive, low);
   }
 
-  /** Reads the parts that overlap an interval. */
+  /** Reads the parts that overlap an interval, and the one before if its last GOP reaches in. */
   async list(archive: Archive, interval: Interval): Promise<LocatedPart[]> {
     const parts: LocatedPart[] = [];
     let part = await this.find(archive, (end) => end.unix_ms <= interval.from_unix_ms);
     let number = part?.start.part ?? 0;
+    if (number > 0 && part?.video?.segments[0]?.place?.is_independent === false) {
+      const previous = await this.#read(archive, number - 1);
+      if (previous?.video) parts.push({ ...previous, job: archive.job });
+    }
+
     while (part && part.start_unix_ms < interval.to_unix_ms) {
       parts.push({ ...part, job: archive.job });
       number = Math.max(number + 1, part.end.part);
@@ -93,15 +125,20 @@ export class Parts {
     return Math.max(0, endBytes - (first.start.bytes[0] ?? 0));
   }
 
-  /** Reads this part, or else the next, so that one damaged index ends no reader. */
+  /** Reads this part, or else one of the next, so that damaged indexes end no reader. */
   async #readNext(archive: Archive, number: number): Promise<ArchivePart | undefined> {
-    return (await this.#read(archive, number)) ?? this.#read(archive, number + 1);
+    for (let skipped = 0; skipped <= MAX_MISSING_PARTS; skipped++) {
+      const part = await this.#read(archive, number + skipped);
+      if (part) return part;
+    }
+    return undefined;
   }
 
   async #read({ job, series, end }: Archive, number: number): Promise<ArchivePart | undefined> {
     if (number >= end.part) return undefined;
-    const key = keys.archive_part(job, series, String(number).padStart(PART_DIGITS, "0"));
-    return this.#cache.get(key, PART_MAX_AGE_MS, async () =>
+    const key = keys.archive_part(job, series, formatNumber(number));
+    const maxAgeMs = this.#cache.last(key) ? PART_MAX_AGE_MS : MISSING_MAX_AGE_MS;
+    return this.#cache.get(key, maxAgeMs, async () =>
       parsePart(await this.#store.read(this.#bucket, key)),
     );
   }
@@ -111,89 +148,9 @@ export class Parts {
 function parsePart(text: string | undefined): ArchivePart | undefined {
   try {
     const part = schemas.ArchivePart.parse(JSON.parse(text ?? ""));
-    return isArtifactName(part.stem) ? part : undefined;
+    const hasCodecNames = isCodecName(part.video?.codec) && isCodecName(part.audio?.codec);
+    return isArtifactName(part.stem) && hasCodecNames ? part : undefined;
   } catch {
     return undefined;
   }
-}
-
-/** Its bandwidth is the highest of any segment, as HLS defines it. */
-export function buildArchiveMaster(parts: LocatedPart[]): string {
-  const segments = parts.flatMap((part) => part.video?.segments ?? []);
-  const bitrates = segments.map(({ bytes, duration_s }) => (8 * bytes) / (duration_s || 1));
-  return [
-    "#EXTM3U",
-    "#EXT-X-VERSION:7",
-    '#EXT-X-MEDIA:TYPE=AUDIO,GROUP-ID="audio",NAME="Audio",DEFAULT=YES,URI="audio.m3u8"',
-    `#EXT-X-STREAM-INF:BANDWIDTH=${Math.ceil(Math.max(1, ...bitrates))},AUDIO="audio"`,
-    "video.m3u8",
-    "",
-  ].join("\n");
-}
-
-/**
- * Lists the segments whose video overlaps the interval. Playback begins exactly at its start.
- * Returns undefined if there are none.
- */
-export function buildArchivePlaylist(
-  kind: TrackKind,
-  parts: LocatedPart[],
-  { from_unix_ms, to_unix_ms }: Interval,
-): string | undefined {
-  const videoSegments = parts.flatMap((part) => part.video?.segments ?? []);
-  const first = videoSegments.find(
-    ({ unix_ms, duration_s }) => unix_ms + 1000 * duration_s > from_unix_ms,
-  );
-  if (!first || first.unix_ms >= to_unix_ms) return undefined;
-
-  const lines: string[] = [];
-  let longestS = 1;
-  let previous: LocatedPart | undefined;
-  for (const part of parts) {
-    const track = part[kind];
-    if (!part.video || !track) continue;
-    const segments = locateSegments(track).filter(
-      ({ unix_ms }) => unix_ms >= first.unix_ms && unix_ms < to_unix_ms,
-    );
-    if (!segments.length) continue;
-
-    const isContinued = previous?.job === part.job && previous.end.part === part.start.part;
-    if (previous && !isContinued) lines.push("#EXT-X-DISCONTINUITY");
-    previous = part;
-
-    const uri = `${part.job}.${part.stem}.${RENDITIONS[kind]}.m4s`;
-    lines.push(`#EXT-X-MAP:URI="${uri}",BYTERANGE="${track.init_bytes}@0"`);
-    for (const { unix_ms, duration_s, bytes, offset } of segments) {
-      lines.push(`#EXT-X-PROGRAM-DATE-TIME:${new Date(unix_ms).toISOString()}`);
-      lines.push(`#EXTINF:${duration_s.toFixed(5)},`, `#EXT-X-BYTERANGE:${bytes}@${offset}`, uri);
-      longestS = Math.max(longestS, duration_s);
-    }
-  }
-
-  const startS = Math.max(0, from_unix_ms - first.unix_ms) / 1000;
-  return [
-    "#EXTM3U",
-    "#EXT-X-VERSION:7",
-    "#EXT-X-PLAYLIST-TYPE:VOD",
-    `#EXT-X-TARGETDURATION:${Math.ceil(longestS)}`,
-    `#EXT-X-START:TIME-OFFSET=${startS.toFixed(3)},PRECISE=YES`,
-    ...lines,
-    "#EXT-X-ENDLIST",
-    "",
-  ].join("\n");
-}
-
-function locateSegments({ init_bytes, segments }: ArchivedTrack) {
-  let end = init_bytes;
-  return segments.map((segment) => {
-    const offset = end;
-    end += segment.bytes;
-    return { ...segment, offset };
-  });
-}
-
-/** Splits a name from `buildArchivePlaylist` into its job and the key of its file. */
-export function parseTrackName(name: string): { job: string; key: string } | undefined {
-  const [, job, file] = /^(\w+)\.([\w-]+\.[va]0\.m4s)$/.exec(name) ?? [];
-  return job && file ? { job, key: keys.archived_video(job, file) } : undefined;
 }

@@ -6,11 +6,16 @@ import type { Accounts, Caller } from "../access/accounts.ts";
 import { Shares, summarizeShare } from "../access/shares.ts";
 import { ApiError } from "../common/api-error.ts";
 import { Stream } from "../model/schema.ts";
-import type { StreamList, StreamWithKey } from "../model/schema.ts";
+import type { StreamChanges, StreamList, StreamWithKey } from "../model/schema.ts";
 import { sha256 } from "../storage/ids.ts";
 import { RecordStore, refuseDamaged } from "../storage/record-store.ts";
 import { keys, STREAM_ID_DIGITS, STREAM_REVOKED } from "../storage/records.ts";
-import type { LiveIngest, Stream as StreamRecord, StreamOptions } from "../storage/records.ts";
+import type {
+  LiveIngest,
+  Retention,
+  Stream as StreamRecord,
+  StreamOptions,
+} from "../storage/records.ts";
 import type { Store } from "../storage/s3.ts";
 import type { SharedSettings } from "../storage/shared-settings.ts";
 
@@ -27,12 +32,16 @@ export function formatUrls(ingest: LiveIngest, path: string, key: string, passph
 }
 
 export class Streams {
+  readonly #store: Store;
+  readonly #bucket: string;
   readonly #records: RecordStore;
   readonly #settings: SharedSettings;
   readonly #accounts: Accounts;
   readonly #shares: Shares;
 
   constructor(store: Store, clusterBucket: string, settings: SharedSettings, accounts: Accounts) {
+    this.#store = store;
+    this.#bucket = clusterBucket;
     this.#records = new RecordStore(store, clusterBucket);
     this.#settings = settings;
     this.#accounts = accounts;
@@ -74,14 +83,20 @@ export class Streams {
     return (await this.#records.read("Stream", keys.stream(owner, id)))?.name;
   }
 
+  /** Returns the text of a record that changes with each new broadcast. */
+  readNewestBroadcast(owner: string, id: string): Promise<string | undefined> {
+    return this.#store.read(this.#bucket, keys.newest_broadcast(owner, id));
+  }
+
   async create({ owner, grant }: Caller, options: StreamOptions): Promise<StreamWithKey> {
     const { streams: limit } = (await this.#settings.read()).limits;
     const id = randomBytes(STREAM_ID_DIGITS / 2).toString("hex");
     const record = { ...options, grant, created_unix_ms: Date.now() };
-    const stream = await this.#saveWithNewKey(owner, id, record);
+    const { secrets, urls } = await this.#createKey(owner, id);
+    await this.#records.write("Stream", keys.stream(owner, id), { ...record, ...secrets });
 
     // Counting after the write keeps concurrent requests from exceeding the limit together.
-    if ((await this.#listIds(owner)).length <= limit) return stream;
+    if ((await this.#listIds(owner)).length <= limit) return describeKey(id, record, urls);
     await this.#records.delete([keys.stream(owner, id)]);
     const advice = limit ? "Delete one that you no longer need." : "Ask your administrator.";
     throw new ApiError(
@@ -92,10 +107,39 @@ export class Streams {
   }
 
   async replaceKey({ owner, grant }: Caller, id: string): Promise<StreamWithKey> {
+    await this.#require(owner, id);
+    const { secrets, urls } = await this.#createKey(owner, id);
+    const stream = await this.#update(owner, id, async (old) => ({ ...old, grant, ...secrets }));
+    return describeKey(id, stream, urls);
+  }
+
+  async change(owner: string, id: string, changes: StreamChanges): Promise<Stream> {
+    await this.#require(owner, id);
+    await this.#update(owner, id, async (old) => {
+      const fields = Object.entries({ ...old, ...changes }).filter(([, value]) => value !== null);
+      const stream = Object.fromEntries(fields) as unknown as StreamRecord;
+      // This record decides what is deleted. It is written even if the stream has these values,
+      // because an interrupted change can have left others in it.
+      if (changes.keep_s !== undefined || changes.keep_rows_s !== undefined) {
+        const retention: Retention = { keep_s: stream.keep_s, keep_rows_s: stream.keep_rows_s };
+        await this.#store.put(this.#bucket, keys.retention(owner, id), JSON.stringify(retention));
+      }
+      return stream;
+    });
+    return this.get(owner, id);
+  }
+
+  /** Throws unless the stream exists and is intact. */
+  async #require(owner: string, id: string): Promise<void> {
     const key = keys.stream(owner, id);
     const stream = isStreamId(id) && (await this.#records.read("Stream", key, refuseDamaged));
     if (!stream) refuseUnknownStream();
-    return this.#saveWithNewKey(owner, id, { ...stream, grant });
+  }
+
+  /** The write is conditional, so it undoes no concurrent change or deletion. */
+  #update(owner: string, id: string, change: (old: StreamRecord) => Promise<StreamRecord>) {
+    const key = keys.stream(owner, id);
+    return this.#records.update("Stream", key, (old) => change(old ?? refuseUnknownStream()));
   }
 
   async delete(owner: string, id: string): Promise<void> {
@@ -104,11 +148,7 @@ export class Streams {
     await this.#shares.delete({ id, owner });
   }
 
-  async #saveWithNewKey(
-    owner: string,
-    id: string,
-    stream: Omit<StreamRecord, "key_sha256" | "srt_passphrase">,
-  ): Promise<StreamWithKey> {
+  async #createKey(owner: string, id: string) {
     const ingest = await this.#records.read("LiveIngest", keys.LIVE_INGEST, refuseDamaged);
     if (!ingest) {
       throw new ApiError(409, "live-off", "Live streams are turned off. Ask your administrator.");
@@ -116,17 +156,21 @@ export class Streams {
 
     const key = randomBytes(KEY_BYTES).toString("hex");
     const passphrase = randomBytes(KEY_BYTES).toString("hex");
-    const record = { ...stream, key_sha256: sha256(key), srt_passphrase: passphrase };
-    await this.#records.write("Stream", keys.stream(owner, id), record);
-
-    const { name, keep_s, keep_rows_s } = stream;
-    const urls = formatUrls(ingest, `${owner}/${id}`, key, passphrase);
-    return { id, name, keep_s, keep_rows_s, ...urls };
+    const secrets = { key_sha256: sha256(key), srt_passphrase: passphrase };
+    return { secrets, urls: formatUrls(ingest, `${owner}/${id}`, key, passphrase) };
   }
 
   async #listIds(owner: string): Promise<string[]> {
     return (await this.#records.listIds(keys.stream(owner, ""))).filter(isStreamId);
   }
+}
+
+function describeKey(
+  id: string,
+  { name, keep_s, keep_rows_s }: StreamOptions,
+  urls: ReturnType<typeof formatUrls>,
+): StreamWithKey {
+  return { id, name, keep_s, keep_rows_s, ...urls };
 }
 
 const createProblem = (text: string) => ({ text, is_problem: true, unix_ms: Date.now() });

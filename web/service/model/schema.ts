@@ -167,7 +167,9 @@ export const Job = z.object({
   stream: z.string().nullable().describe("the id of the stream of a broadcast or an export"),
   archive: z
     .object({
-      end_unix_ms: unixMs.describe("/api/streams/STREAM has its video up to this time"),
+      end_unix_ms: unixMs.describe(
+        "/api/streams/STREAM has its video, or else rows, up to this time",
+      ),
       rows: z.array(z.string()).describe("the names of its rows"),
     })
     .nullable()
@@ -248,6 +250,7 @@ export const SharedVideo = z.object({
   contact_sheet: ContactSheet.nullable(),
   live: z
     .object({
+      job: z.string().describe("the broadcast. When this changes, load live/live.m3u8 again"),
       is_playable: z.boolean().describe("it can be played from live/live.m3u8"),
       has_ended: z.boolean(),
     })
@@ -338,6 +341,12 @@ export const NewStream = z.strictObject({
     .describe("its recordings get this name"),
 });
 
+export const StreamChanges = NewStream.pick({
+  recipe: true,
+  keep_s: true,
+  keep_rows_s: true,
+}).describe("a field that is left out stays as it is, and null removes it");
+
 export const Stream = z.object({
   id: z.string(),
   ...schemas.StreamOptions.shape,
@@ -363,6 +372,7 @@ export const StreamWithKey = z.object({
 export const NewExport = z.strictObject({
   from_unix_ms: unixMs.min(0).max(LAST_UNIX_MS),
   to_unix_ms: unixMs.min(0).max(LAST_UNIX_MS),
+  recipe: z.string().max(64).optional().describe("without one, the video is copied into an MP4"),
 });
 
 export const JobPage = z.object({
@@ -480,6 +490,7 @@ export type Me = z.infer<typeof Me>;
 export type Token = z.infer<typeof Token>;
 export type TokenWithSecret = z.infer<typeof TokenWithSecret>;
 export type Stream = z.infer<typeof Stream>;
+export type StreamChanges = z.infer<typeof StreamChanges>;
 export type StreamList = z.infer<typeof StreamList>;
 export type StreamWithKey = z.infer<typeof StreamWithKey>;
 export type Output = z.infer<typeof Output>;

@@ -1,9 +1,9 @@
 // The empty objects by which jobs are found: `Submitted::markers` in pipeline/jobs.
 
 import { isJobId, isValidOwner } from "./ids.ts";
-import { getInputOwner, isBroadcast, isUpload } from "./input.ts";
+import { getInputOwner, isFromStream, isUpload } from "./input.ts";
 import { keys, LAST_UNIX_MS } from "./records.ts";
-import type { Submitted } from "./records.ts";
+import type { Broadcast, Submitted } from "./records.ts";
 
 /** A marker can be written this long after its time. */
 export const MARKER_DELAY_MS = 5 * 60_000;
@@ -37,8 +37,15 @@ export function listMarkerKeys(submitted: Submitted): string[] {
   const rank = computeRank(submitted_unix_ms);
   const storedBytes = isUpload(submitted) ? submitted.size : 0;
   const owned = isValidOwner(owner) ? [keys.owned(owner, rank, job, String(storedBytes))] : [];
-  const aired = isBroadcast(submitted) ? [keys.broadcast(owner, submitted.stream, rank, job)] : [];
-  return [keys.open(job), keys.newest(rank, job), ...owned, ...aired];
+  const streamed = isFromStream(submitted) ? [getStreamMarkerKey(submitted)] : [];
+  return [keys.open(job), keys.newest(rank, job), ...owned, ...streamed];
+}
+
+/** Returns the marker by which a stream's broadcast or export is found. */
+export function getStreamMarkerKey(submitted: Submitted & Broadcast): string {
+  const { job, owner, stream, export: interval } = submitted;
+  if (interval) return keys.export(owner, stream, String(interval.from_unix_ms), job);
+  return keys.broadcast(owner, stream, computeRank(submitted.submitted_unix_ms), job);
 }
 
 /** The prefix of the marker that `publish` writes for the outputs of one job. */

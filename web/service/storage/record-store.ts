@@ -3,7 +3,16 @@
 import { z } from "zod";
 import { ApiError } from "../common/api-error.ts";
 import { log } from "../common/log.ts";
-import type { ArchivePart, Closed, JobResult, Plan, RecordTypes, Submitted } from "./records.ts";
+import type {
+  ArchivePart,
+  Closed,
+  JobResult,
+  Live,
+  Plan,
+  RecordTypes,
+  Segment,
+  Submitted,
+} from "./records.ts";
 import { DEFINITIONS as JOB_DEFINITIONS } from "./records/job-schemas.ts";
 import { DEFINITIONS as WEB_DEFINITIONS } from "./records/schemas.ts";
 import type { Store } from "./s3.ts";
@@ -14,6 +23,8 @@ type JobRecords = {
   JobResult: JobResult;
   Closed: Closed;
   ArchivePart: ArchivePart;
+  Segment: Segment;
+  Live: Live;
 };
 type Kind = keyof RecordTypes;
 type Schema<T> = z.ZodObject<{ [Field in keyof T]-?: z.ZodType<T[Field]> }>;

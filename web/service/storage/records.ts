@@ -24,44 +24,9 @@ export const BACKUP_DAYS = 30;
 export const LIVE_MASTER_PLAYLIST = "live.m3u8";
 export const SEGMENT_OFFSET_S = 10;
 export const LIVE_RECIPE = "live stream";
-export const EXPORT_SPEC = {
-  "limits": {
-    "duration_s": 172800,
-    "output_bytes": 1125899906842624,
-    "pixels": 100000000,
-    "probe_s": 300,
-  },
-  "recipe": {
-    "edits": {},
-    "name": "live stream",
-    "outputs": [
-      {
-        "kind": {
-          "hls": {
-            "audio": {"bitrate_kbps": 128},
-            "heights": [1080, 720, 480, 360],
-            "is_fitted": true,
-            "videos": [
-              {"codec": "h264", "crf": 24, "effect": "none", "preset": "veryfast", "threads": 2},
-            ],
-          },
-        },
-        "name": "hls.m3u8",
-      },
-    ],
-    "summary": "Live stream",
-  },
-  "source": null,
-};
-export const EXPORT_OUTPUT = {
-  "columns": null,
-  "kind": "transcode",
-  "name": "recording.mp4",
-  "rows": null,
-};
 export const MAX_EXPORT_HOURS = 12;
 export const LIVE_PREFIX = "live";
-export const LIVE_TARGET_DURATION_S = 3;
+export const MAX_SEGMENT_RECORD_BYTES = 8192;
 
 // Where each series ends. The rows are never ahead of the video.
 export interface ArchiveEnds {
@@ -73,6 +38,7 @@ export interface ArchiveEnds {
 export interface ArchivePart {
   audio?: ArchivedTrack | null;
   end: ArchivePosition;
+  format?: number;
   start: ArchivePosition;
   start_unix_ms: number;
   // The names of its files begin with this: its number, and a hash of its content.
@@ -98,12 +64,14 @@ export interface ArchivePosition {
 export interface ArchivedSegment {
   bytes: number;
   duration_s: number;
+  place?: SegmentPlace | null;
   // When its video has begun.
   unix_ms: number;
 }
 
 // One file, which has an initialization segment and then the media segments.
 export interface ArchivedTrack {
+  codec?: string | null;
   init_bytes: number;
   segments: ArchivedSegment[];
 }
@@ -165,15 +133,6 @@ export interface Closed {
   video?: VideoSummary | null;
   // What the outputs lack, and what vp had to guess.
   warnings?: JobWarning[];
-}
-
-// The durations of a segment's tracks, which differ because video and audio frames do not align.
-export interface Durations {
-  audio_s: number;
-  // Copied video has needed the same initialization segment since the segment with this number.
-  format?: number;
-  // This is 0 in the last segment of a broadcast, which has only audio.
-  video_s: number;
 }
 
 // A run of a task that has ended without a result.
@@ -269,7 +228,7 @@ export interface Live {
   // Only a broadcast whose recipe has rows has this.
   rows?: RowsProgress | null;
   // The newest transcoded segments, oldest first.
-  segments: Durations[];
+  segments: WindowSegment[];
 }
 
 // A directory in S3.
@@ -340,8 +299,7 @@ export interface PlannedBatch {
 
 // A broadcast, whose tasks arrive one by one in `Segment` records.
 export interface PlannedBroadcast {
-  // Whether its video goes through an encoder, so that it needs cores of its own.
-  is_encoded?: boolean;
+  hides_original?: boolean;
   // Up to this duration it becomes a recording at its end. It is 0 with a retention.
   max_recording_s?: number;
   // A part of its archive lasts about this long. Broadcasts from before archives lack this.
@@ -356,9 +314,11 @@ export interface PlannedBroadcast {
   rows_lookahead_s?: number | null;
   // The id of the owner's stream.
   stream: string;
+  target_s?: number;
   transform_lookahead_frames?: number;
   // With a transform, this much video must follow a segment before it can be encoded.
   transform_lookahead_s?: number | null;
+  variants?: Variant[];
 }
 
 // An interval of a stream's archive.
@@ -415,6 +375,42 @@ export interface RowsProgress {
   end_s: number;
   // How much more video has arrived.
   lag_s: number;
+}
+
+export interface Segment {
+  audio?: SegmentTrack | null;
+  chunk: unknown;
+  duration_s: number;
+  first_rendition: number;
+  format: number;
+  frames: number;
+  has_closed_captions: boolean;
+  is_playable: boolean;
+  is_quota_low: boolean;
+  is_recorded: boolean;
+  notes: string[];
+  number: number;
+  report_bytes: number;
+  rows?: unknown;
+  start_s: number;
+  task?: unknown;
+  unix_ms: number;
+  video?: SegmentTrack | null;
+}
+
+export interface SegmentPlace {
+  is_independent: boolean;
+  number: number;
+  offset: number;
+}
+
+export interface SegmentTrack {
+  bytes: number;
+  codec?: string | null;
+  height?: number | null;
+  init_bytes: number;
+  offset: number;
+  width?: number | null;
 }
 
 // One track of the source, and what has become of it.
@@ -530,3 +526,15 @@ export type WarningCode =
   "channels_guessed" | "dolby_vision" | "alpha_ignored" | "closed_captions_lost" |
   "loudness_missed" | "no_captions" | "live_input_lost" | "not_recorded" |
   "function_failed" | "leftover_files";
+
+export interface Variant {
+  height: number;
+  max_kbps: number;
+  width: number;
+}
+
+export interface WindowSegment {
+  first_rendition?: number | null;
+  format?: number;
+  video_s: number;
+}

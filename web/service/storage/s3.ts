@@ -47,6 +47,7 @@ export interface Part {
 export interface ObjectHead {
   etag: string;
   bytes: number;
+  modifiedUnixMs: number;
   contentType?: string | undefined;
   metadata: Record<string, string>;
 }
@@ -229,6 +230,7 @@ export class Store {
       return {
         etag: unquoteEtag(response.ETag),
         bytes: response.ContentLength ?? 0,
+        modifiedUnixMs: response.LastModified?.getTime() ?? 0,
         contentType: response.ContentType,
         metadata: response.Metadata ?? {},
       };

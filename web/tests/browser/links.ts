@@ -127,6 +127,19 @@ test("a stream's link plays each broadcast by itself, and the archive if allowed
     await broadcast.close();
   }
 
+  // This broadcast's successor begins before the page has noticed its end.
+  for (const title of ["Morning", "Noon"]) {
+    const broadcast = await submitBroadcast(harness, title, "nora");
+    await broadcast.plan();
+    const isLoaded = frame
+      .owner()
+      .page()
+      .waitForRequest(new RegExp(`${broadcast.id}.live-\\d+.m4s`));
+    await broadcast.storeVideo(0);
+    await isLoaded;
+    await broadcast.close();
+  }
+
   const guest = await newPage(browser);
   await guest.goto(await readValue(page, "Player"));
   await guest.getByText("This stream is not live now.").waitFor();

@@ -135,8 +135,9 @@ test("a click on a row that the live playlist has passed plays the archive", asy
   await pausePlayer(card);
 
   await broadcast.pack(2, rows);
-  await broadcast.storeVideo(2);
-  await broadcast.report(2, 30);
+  // The window has 30 segments.
+  for (let number = 24; number < 32; number++) await broadcast.storeSegment(number);
+  await broadcast.report(2, 30, 30);
   const archive = card.getByLabel(/^Archive, /);
   await waitUntil("the player has the new playlist", async () => {
     await card.getByRole("button", { name: "0:01 cat" }).click();
@@ -293,4 +294,20 @@ test("a stream names a recipe, and one that cannot run live is refused", async (
     streams.map(({ recipe }: { recipe?: string }) => recipe),
     ["pets", undefined],
   );
+
+  const card = findCard(page, "Yard");
+  await card.getByText("Recipe and retention").click();
+  const change = async (label: string) => {
+    await card.getByLabel("Retention of the stream").selectOption({ label });
+    await card.getByRole("button", { name: "Change: Yard" }).click();
+  };
+  await change("Keep for 7 days");
+  await card.getByText("Your quota holds 2.1 days of video").waitFor();
+  await card.getByText("All its video that is older than 7 days is deleted.").waitFor();
+  assert.deepEqual(await findAccessibilityViolations(page), []);
+  await card.getByRole("button", { name: "Delete older video" }).click();
+  await card.getByText("Its video is deleted after 7 days.").waitFor();
+  await card.getByLabel("Recipe of the stream").selectOption({ label: "Find pets" });
+  await change("Keep for 30 days");
+  await card.getByText("It uses the recipe pets. Its video is deleted after 30 days.").waitFor();
 });

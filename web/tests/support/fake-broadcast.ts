@@ -1,11 +1,17 @@
 // Stands in for a broadcast whose recipe has rows, by writing its records and files.
 
 import { computeBroadcastJobId } from "../../service/storage/ids.ts";
-import { EMPTY_SERIES } from "../../service/live/archive.ts";
+import { EMPTY_SERIES, formatNumber } from "../../service/live/archive.ts";
 import type { Series } from "../../service/live/archive.ts";
 import { listMarkerKeys } from "../../service/storage/markers.ts";
 import { keys } from "../../service/storage/records.ts";
-import type { ArchiveEnds, ArchivePart, Live } from "../../service/storage/records.ts";
+import type {
+  ArchiveEnds,
+  ArchivePart,
+  Live,
+  PlannedBroadcast,
+  Segment,
+} from "../../service/storage/records.ts";
 import { closeJob } from "./fake-pipeline.ts";
 import { DURATION_S, previewFiles } from "./fixtures.ts";
 import { buckets } from "./harness.ts";
@@ -18,8 +24,36 @@ export const STREAM = "0123456789ab";
 export const PART_BYTES = 1e9;
 
 const SEGMENT_S = 2;
-const MASTER_PLAYLIST =
-  '#EXTM3U\n#EXT-X-STREAM-INF:BANDWIDTH=90000,CODECS="avc1.42c01e"\nlive-v0.m3u8\n';
+
+/** Builds the object of a segment. Its tracks are an initialization and a media segment each. */
+export function buildSegment(
+  fields: Partial<Segment> & { number: number },
+  tracks: Partial<Record<"video" | "audio", [Buffer, Buffer]>>,
+) {
+  const record: Segment = {
+    ...{ start_s: fields.number * SEGMENT_S, duration_s: SEGMENT_S, unix_ms: 0, format: 0 },
+    ...{ frames: 10, report_bytes: 3, first_rendition: 1, notes: [], chunk: {} },
+    ...{ is_playable: true, has_closed_captions: false, is_recorded: true, is_quota_low: false },
+    ...fields,
+  };
+  const body: Buffer[] = [Buffer.from("{}\n")];
+  for (const kind of ["video", "audio"] as const) {
+    if (!tracks[kind]) continue;
+    const [init, media] = tracks[kind];
+    const place = {
+      offset: Buffer.concat(body).length,
+      init_bytes: init.length,
+      bytes: media.length,
+    };
+    const format =
+      kind === "video" ? { codec: "avc1.42c01e", width: 320, height: 180 } : { codec: "mp4a.40.2" };
+    record[kind] = { ...format, ...place, ...fields[kind] };
+    body.push(init, media);
+  }
+
+  const line = Buffer.from(`${JSON.stringify(record)}\n`);
+  return { record, lineBytes: line.length, object: Buffer.concat([line, ...body]) };
+}
 
 /** Writes rows as a function's runner does, with `time_s` first and a space after it. */
 export function formatRows(rows: { time_s: number; [field: string]: unknown }[]): string {
@@ -42,6 +76,20 @@ export async function submitBroadcast(
   const submitted = { ...broadcast, job, recipe: "own", submitted_unix_ms: started_unix_ms };
   await writeRecord(keys.submitted(job), submitted);
   await Promise.all(listMarkerKeys(submitted).map((marker) => put(marker, "")));
+  await harness.put(buckets.cluster, keys.newest_broadcast(owner, stream), JSON.stringify({ job }));
+
+  const storeSegment = async (number: number, fields: Partial<Segment> = {}) => {
+    const files = previewFiles();
+    const read = (kind: string): [Buffer, Buffer] => [
+      files[`${kind}.mp4`]!,
+      files[`${kind}-${Math.min(number, DURATION_S / SEGMENT_S - 1)}.m4s`]!,
+    ];
+    const tracks = fields.duration_s === 0 ? {} : { video: read("video"), audio: read("audio") };
+    const unix_ms = started_unix_ms + 1000 * SEGMENT_S * number;
+    const segment = buildSegment({ number, unix_ms, ...fields }, tracks);
+    await put(keys.segment(job, formatNumber(number)), segment.object);
+    return segment;
+  };
 
   const archive: ArchiveEnds = { video: EMPTY_SERIES, rows: EMPTY_SERIES };
   const addPart = async (series: Series, segments: number, bytes: number, tracks = {}) => {
@@ -52,7 +100,7 @@ export async function submitBroadcast(
     const total = (start.bytes[0] ?? 0) + bytes;
     const end = { part: start.part + 1, segment, time_s, unix_ms, bytes: [total] };
 
-    const stem = String(start.part).padStart(9, "0");
+    const stem = formatNumber(start.part);
     const start_unix_ms = started_unix_ms + 1000 * start.time_s;
     const part: ArchivePart = { start, end, start_unix_ms, stem, ...tracks };
     await put(keys.archive_part(job, series, stem), JSON.stringify(part));
@@ -62,48 +110,42 @@ export async function submitBroadcast(
 
   return {
     id: job,
-    plan: () => {
-      const input = { stream: broadcast.stream, renditions: 1, part_s: 60 };
+    plan: (fields: Partial<PlannedBroadcast> = {}) => {
+      const input = { stream, renditions: 1, target_s: 3, part_s: 60, ...fields };
       const outputs = [{ name: ROWS_NAME, kind: "rows" }];
       return writeRecord(keys.plan(job), { owner, input, spec: {}, outputs });
     },
+    storeSegment,
     /** Stores the video from this segment on. */
     storeVideo: async (first: number) => {
-      const files = previewFiles();
-      await put(keys.artifact(job, "live.m3u8"), MASTER_PLAYLIST);
-      await put(keys.artifact(job, "v0.mp4"), files["video.mp4"]!);
-      for (let number = first; number < DURATION_S / SEGMENT_S; number++) {
-        await put(keys.artifact(job, `live-v0-${number}.m4s`), files[`video-${number}.m4s`]!);
-      }
+      for (let number = first; number < DURATION_S / SEGMENT_S; number++)
+        await storeSegment(number);
     },
-    /** Reports that the video from this segment on can be played, and how late its rows are. */
-    report: (first: number, lag_s: number) => {
-      const length = DURATION_S / SEGMENT_S - first;
-      const segments = Array.from({ length }, () => ({ video_s: SEGMENT_S, audio_s: 0 }));
+    /** Reports the window from this segment on, and how late its rows are. */
+    report: (first: number, lag_s: number, length = DURATION_S / SEGMENT_S - first) => {
+      const segments = Array.from({ length }, () => ({ video_s: SEGMENT_S }));
       const end_s = DURATION_S - lag_s;
       const rows = { end: Math.floor(end_s / SEGMENT_S), end_s, lag_s };
       const live: Live = { first, segments, dropped_renditions: 0, notes: [], rows };
       return writeRecord(keys.result(job), { state: "processing", generation: 1, live, archive });
     },
     /** Archives the next segments with these rows. The next `report` or `close` announces that. */
-    pack: async (count: number, rows: string) => {
-      const files = previewFiles();
+    pack: async (count: number, rows: string, { isRecorded = true } = {}) => {
       const numbers = Array.from({ length: count }, (_, index) => archive.video.segment + index);
-      const readSegments = (kind: string) => numbers.map((each) => files[`${kind}-${each}.m4s`]!);
-      const describeTrack = (kind: string) => ({
-        init_bytes: files[`${kind}.mp4`]!.length,
-        segments: readSegments(kind).map(({ length }, index) => {
-          const unix_ms = started_unix_ms + 1000 * SEGMENT_S * numbers[index]!;
-          return { unix_ms, duration_s: SEGMENT_S, bytes: length };
+      const stored = await Promise.all(numbers.map((number) => storeSegment(number)));
+      const describeTrack = (kind: "video" | "audio") => ({
+        init_bytes: stored[0]!.record[kind]!.init_bytes,
+        codec: stored[0]!.record[kind]!.codec,
+        segments: stored.map(({ record, lineBytes }) => {
+          const { number, unix_ms, duration_s } = record;
+          const { offset, init_bytes, bytes } = record[kind]!;
+          const place = { number, offset: lineBytes + offset + init_bytes, is_independent: true };
+          return { unix_ms, duration_s, bytes, place };
         }),
       });
 
       const tracks = { video: describeTrack("video"), audio: describeTrack("audio") };
-      const stem = await addPart("video", count, PART_BYTES, tracks);
-      for (const kind of ["video", "audio"]) {
-        const file = Buffer.concat([files[`${kind}.mp4`]!, ...readSegments(kind)]);
-        await put(keys.archived_video(job, `${stem}.${kind[0]}0.m4s`), file);
-      }
+      const stem = await addPart("video", count, PART_BYTES, isRecorded ? tracks : {});
       await addPart("rows", count, Buffer.byteLength(rows));
       await put(keys.archived_rows(job, `${stem}.${ROWS_NAME}`), rows);
     },

@@ -86,6 +86,7 @@ function createServices(store: Store) {
   const actions = new JobActions({ store, index, accounts, quota, imports, buckets });
   return {
     index,
+    actions,
     accounts,
     quota,
     uploads: new Uploads(

@@ -15,6 +15,7 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "properties": {
       "audio": {"anyOf": [{"$ref": "#/$defs/ArchivedTrack"}, {"type": "null"}]},
       "end": {"$ref": "#/$defs/ArchivePosition"},
+      "format": {"default": 0, "format": "uint64", "minimum": 0, "type": "integer"},
       "start": {"$ref": "#/$defs/ArchivePosition"},
       "start_unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
       "stem": {"type": "string"},
@@ -38,17 +39,26 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "properties": {
       "bytes": {"format": "uint64", "minimum": 0, "type": "integer"},
       "duration_s": {"format": "double", "type": "number"},
+      "place": {"anyOf": [{"$ref": "#/$defs/SegmentPlace"}, {"type": "null"}]},
       "unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
     },
-    "required": ["unix_ms", "duration_s", "bytes"],
+    "required": [
+      "unix_ms",
+      "duration_s",
+      "bytes",
+    ],
     "type": "object",
   },
   "ArchivedTrack": {
     "properties": {
+      "codec": {"type": ["string", "null"]},
       "init_bytes": {"format": "uint64", "minimum": 0, "type": "integer"},
       "segments": {"items": {"$ref": "#/$defs/ArchivedSegment"}, "type": "array"},
     },
-    "required": ["init_bytes", "segments"],
+    "required": [
+      "init_bytes",
+      "segments",
+    ],
     "type": "object",
   },
   "AudioSummary": {
@@ -90,15 +100,6 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       "warnings": {"items": {"$ref": "#/$defs/JobWarning"}, "type": "array"},
     },
     "required": ["job", "state", "generation", "closed_unix_ms"],
-    "type": "object",
-  },
-  "Durations": {
-    "properties": {
-      "audio_s": {"format": "double", "type": "number"},
-      "format": {"format": "uint64", "minimum": 0, "type": "integer"},
-      "video_s": {"format": "double", "type": "number"},
-    },
-    "required": ["video_s", "audio_s"],
     "type": "object",
   },
   "FailedAttempt": {
@@ -166,7 +167,7 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       "first": {"format": "uint64", "minimum": 0, "type": "integer"},
       "notes": {"items": {"type": "string"}, "type": "array"},
       "rows": {"anyOf": [{"$ref": "#/$defs/RowsProgress"}, {"type": "null"}]},
-      "segments": {"items": {"$ref": "#/$defs/Durations"}, "type": "array"},
+      "segments": {"items": {"$ref": "#/$defs/WindowSegment"}, "type": "array"},
     },
     "required": ["first", "segments", "dropped_renditions", "notes"],
     "type": "object",
@@ -223,7 +224,9 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
   },
   "PlannedBroadcast": {
     "properties": {
-      "is_encoded": {"default": false, "type": "boolean"},
+      "hides_original": {"default": false, "type": "boolean"},
+      "target_s": {"default": 0, "format": "uint64", "minimum": 0, "type": "integer"},
+      "variants": {"default": [], "items": {"$ref": "#/$defs/Variant"}, "type": "array"},
       "max_recording_s": {"default": 0.0, "format": "double", "type": "number"},
       "part_s": {"default": 0.0, "format": "double", "type": "number"},
       "renditions": {"format": "uint", "minimum": 0, "type": "integer"},
@@ -309,6 +312,98 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       "lag_s": {"format": "double", "type": "number"},
     },
     "required": ["end", "end_s", "lag_s"],
+    "type": "object",
+  },
+  "Segment": {
+    "properties": {
+      "audio": {"anyOf": [{"$ref": "#/$defs/SegmentTrack"}, {"type": "null"}]},
+      "chunk": {},
+      "duration_s": {"format": "double", "type": "number"},
+      "first_rendition": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "format": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "frames": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "has_closed_captions": {"type": "boolean"},
+      "is_playable": {"type": "boolean"},
+      "is_quota_low": {"type": "boolean"},
+      "is_recorded": {"type": "boolean"},
+      "notes": {"items": {"type": "string"}, "type": "array"},
+      "number": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "report_bytes": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "rows": {},
+      "start_s": {"format": "double", "type": "number"},
+      "task": {},
+      "unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "video": {"anyOf": [{"$ref": "#/$defs/SegmentTrack"}, {"type": "null"}]},
+    },
+    "required": [
+      "number",
+      "start_s",
+      "duration_s",
+      "unix_ms",
+      "format",
+      "frames",
+      "report_bytes",
+      "is_playable",
+      "has_closed_captions",
+      "first_rendition",
+      "is_recorded",
+      "is_quota_low",
+      "notes",
+      "chunk",
+    ],
+    "type": "object",
+  },
+  "SegmentPlace": {
+    "properties": {
+      "is_independent": {"type": "boolean"},
+      "number": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "offset": {"format": "uint64", "minimum": 0, "type": "integer"},
+    },
+    "required": [
+      "number",
+      "offset",
+      "is_independent",
+    ],
+    "type": "object",
+  },
+  "SegmentTrack": {
+    "properties": {
+      "bytes": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "codec": {"type": ["string", "null"]},
+      "height": {"format": "uint64", "minimum": 0, "type": ["integer", "null"]},
+      "init_bytes": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "offset": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "width": {"format": "uint64", "minimum": 0, "type": ["integer", "null"]},
+    },
+    "required": [
+      "offset",
+      "init_bytes",
+      "bytes",
+    ],
+    "type": "object",
+  },
+  "Variant": {
+    "properties": {
+      "height": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "max_kbps": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "width": {"format": "uint64", "minimum": 0, "type": "integer"},
+    },
+    "required": [
+      "width",
+      "height",
+      "max_kbps",
+    ],
+    "type": "object",
+  },
+  "WindowSegment": {
+    "properties": {
+      "first_rendition": {"format": "uint64", "minimum": 0, "type": ["integer", "null"]},
+      "format": {"default": 0, "format": "uint64", "minimum": 0, "type": "integer"},
+      "video_s": {"format": "double", "type": "number"},
+    },
+    "required": [
+      "video_s",
+    ],
     "type": "object",
   },
   "SourceTrack": {

@@ -134,9 +134,12 @@ export const keys = {
   // Holds a `TracePage`. The names of pages sort by time.
   trace_page: (job: string, page: string) =>
     `work/${job}/trace/${page}`,
-  // Holds a `Segment` of a broadcast. They are numbered from 0, and deleted once archived.
+  window: (job: string) =>
+    `work/${job}/window.json`,
   segment: (job: string, number: string) =>
-    `work/${job}/segments/${number}`,
+    `archive/${job}/segments/${number}`,
+  export: (owner: string, stream: string, from_unix_ms: string, job: string) =>
+    `exports/${owner}/${stream}/${from_unix_ms}-${job}`,
   // Holds a `Batch`.
   batch: (batch: string) =>
     `batches/${batch}.json`,
@@ -209,6 +212,10 @@ export const keys = {
   // Holds a `Stream`.
   stream: (owner: string, stream: string) =>
     `web/streams/${owner}/${stream}`,
+  newest_broadcast: (owner: string, stream: string) =>
+    `web/broadcasts/${owner}/${stream}`,
+  retention: (owner: string, stream: string) =>
+    `web/retentions/${owner}/${stream}`,
   // Holds a stream's latest `Notice`.
   notice: (owner: string, stream: string) =>
     `web/notices/${owner}/${stream}`,
