@@ -1,5 +1,7 @@
 //! Tests `vpctl streams rows` and the retention of archives with a real S3 server.
 
+use std::ops::Range;
+
 use serde_json::{Value, json};
 use vp_jobs::archive::{ArchiveEnds, ArchivePart, ArchivePosition, Retention, Series, format_part};
 use vp_jobs::input::Broadcast;
@@ -7,7 +9,7 @@ use vp_jobs::plan::{PlannedBroadcast, PlannedInput};
 use vp_jobs::records::Submitted;
 use vp_jobs::{JobId, Plan, Recipe, keys};
 use vp_media::model::{limits::Limits, task::JobSpec};
-use vp_store::archive::Keeper;
+use vp_store::archive::{Cursor, Keeper};
 
 use crate::{run, store::Store};
 
@@ -25,7 +27,18 @@ fn format_row(minute: u64) -> String {
 }
 
 /// Writes a finished broadcast that has a part and a row for each of these minutes since 1970.
-async fn archive(store: &Store, minutes: std::ops::Range<u64>, retention: Retention) -> JobId {
+async fn archive(store: &Store, minutes: Range<u64>, retention: Retention) -> JobId {
+    let planned = PlannedBroadcast { stream: STREAM.into(), retention, ..Default::default() };
+    archive_with(store, minutes, planned, "done").await
+}
+
+/// Without a `target_s`, it is of format version 0.
+async fn archive_with(
+    store: &Store,
+    minutes: Range<u64>,
+    planned: PlannedBroadcast,
+    state: &str,
+) -> JobId {
     let mut submitted = Submitted::from_broadcast(Broadcast {
         owner: "ada".into(),
         stream: STREAM.into(),
@@ -41,7 +54,7 @@ async fn archive(store: &Store, minutes: std::ops::Range<u64>, retention: Retent
     }
 
     let recipe = Recipe::parse("own", "own.yaml", RECIPE).unwrap();
-    let planned = PlannedBroadcast { stream: STREAM.into(), retention, ..Default::default() };
+    let has_segments = planned.target_s > 0;
     let plan = Plan {
         job: job.clone(),
         owner: "ada".into(),
@@ -52,18 +65,23 @@ async fn archive(store: &Store, minutes: std::ops::Range<u64>, retention: Retent
         outputs: recipe.outputs.iter().map(Into::into).collect(),
         duration_s: None,
         planning: None,
+        joined: None,
         spec: JobSpec { recipe, limits: Limits::default(), source: None },
     };
     put(store, &keys::plan(&job), &json!(plan).to_string()).await;
 
     let mut ends = ArchiveEnds::default();
     for minute in minutes {
+        if has_segments {
+            put(store, &keys::segment(&job, &format_part(ends.video.segment)), "").await;
+        }
         ends.video = write_part(store, &job, Series::Video, ends.video, minute).await;
         ends.rows = write_part(store, &job, Series::Rows, ends.rows, minute).await;
     }
     let result =
-        json!({"job": job, "state": "done", "generation": 1, "archive": ends, "closed_unix_ms": 1});
-    for key in [keys::result(&job), keys::closed(&job)] {
+        json!({"job": job, "state": state, "generation": 1, "archive": ends, "closed_unix_ms": 1});
+    let state_key = if state == "done" { keys::closed(&job) } else { keys::open(&job) };
+    for key in [keys::result(&job), state_key] {
         put(store, &key, &result.to_string()).await;
     }
     job
@@ -94,7 +112,7 @@ async fn write_part(
         bytes: vec![start.count_bytes(0) + content.len() as u64],
     };
     let start_unix_ms = minute * MINUTE_MS;
-    let part = ArchivePart { start, end, start_unix_ms, stem, video: None, audio: None };
+    let part = ArchivePart { start, end, start_unix_ms, stem, format: 0, video: None, audio: None };
     put(store, &keys::archive_part(job, series.name(), &number), &json!(part).to_string()).await;
     part.end
 }
@@ -108,6 +126,25 @@ fn read_rows(store: &Store, options: &[&str], code: i32, errors: &[&str]) -> Vec
 
 fn list_minutes(rows: &[Value]) -> Vec<u64> {
     rows.iter().map(|row| row["unix_ms"].as_u64().unwrap() / MINUTE_MS).collect()
+}
+
+fn create_keeper(store: &Store) -> Keeper {
+    let pipeline = vp_store::Store {
+        objects: store.objects.clone(),
+        uploads: "uploads".into(),
+        results: "results".into(),
+        cluster: Some("cluster".into()),
+    };
+    Keeper::new(pipeline, store.cluster())
+}
+
+async fn put_record(store: &Store, key: &str, record: Value) {
+    store.objects.put("cluster", key, record.to_string().into(), "text/plain").await.unwrap();
+}
+
+fn plan_camera(keep_s: u64) -> PlannedBroadcast {
+    let retention = Retention { keep_s: Some(keep_s), keep_rows_s: None };
+    PlannedBroadcast { stream: STREAM.into(), retention, target_s: 8, ..Default::default() }
 }
 
 async fn count_objects(store: &Store, prefix: &str) -> usize {
@@ -142,13 +179,7 @@ async fn video_expires_before_its_rows_and_an_archive_without_a_retention_stays(
     let kept_job = archive(&store, 20..21, Retention::default()).await;
     let first_row = read_rows(&store, &[], 0, &[]).remove(0);
 
-    let pipeline = vp_store::Store {
-        objects: store.objects.clone(),
-        uploads: "uploads".into(),
-        results: "results".into(),
-        cluster: Some("cluster".into()),
-    };
-    let mut keeper = Keeper::new(pipeline, store.cluster());
+    let mut keeper = create_keeper(&store);
     let due_unix_ms = Box::pin(keeper.run_round(22 * MINUTE_MS)).await.unwrap();
     assert_eq!(due_unix_ms, 23 * MINUTE_MS);
     assert_eq!(count_objects(&store, &keys::archived_video(&job, "")).await, 2);
@@ -168,4 +199,91 @@ async fn video_expires_before_its_rows_and_an_archive_without_a_retention_stays(
     assert_eq!(count_objects(&store, &keys::records(&job)).await, 0);
     read_rows(&store, &["--after", &format!("{job}-0")], 1, &["expired"]);
     assert_eq!(count_objects(&store, &keys::archive(&kept_job)).await, 4);
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn the_oldest_video_makes_room_unless_it_is_from_before_the_upgrade_or_being_exported() {
+    let store = Store::start().await;
+    let old_job = archive(&store, 0..2, plan_camera(86_400).retention).await;
+    let job = archive_with(&store, 10..20, plan_camera(86_400), "processing").await;
+    run(store.vpctl().args(["user", "add", "ada"]), 0, &[]);
+    let user = store.objects.read::<Value>("cluster", "web/users/ada.json").await;
+    let mut user = user.unwrap().unwrap();
+    user["quota_bytes"] = json!(7500);
+    put_record(&store, "web/users/ada.json", user).await;
+
+    let export = JobId::from_broadcast("ada", STREAM, 1);
+    put(&store, &keys::export("ada", STREAM, 12 * MINUTE_MS, &export), "").await;
+    let mut keeper = create_keeper(&store);
+    Box::pin(keeper.run_round(20 * MINUTE_MS)).await.unwrap();
+    assert_eq!(count_objects(&store, &keys::segment(&job, "")).await, 8);
+
+    put(&store, &keys::closed(&export), "{}").await;
+    Box::pin(keeper.run_round(20 * MINUTE_MS)).await.unwrap();
+    let segments = store.objects.list("results", &keys::segment(&job, "")).await.unwrap();
+    assert_eq!(segments[0].key, keys::segment(&job, &format_part(6 * 30)));
+    assert_eq!(count_objects(&store, &keys::archived_video(&old_job, "")).await, 2);
+    assert_eq!(count_objects(&store, keys::EXPORTS).await, 0);
+
+    let usage = store.objects.read::<Value>("cluster", "web/usage/archives/ada.json").await;
+    let usage = usage.unwrap().unwrap();
+    assert!(usage["bytes"].as_u64().unwrap() <= 6750, "{usage}");
+    assert_eq!(usage["dropped_unix_ms"], 20 * MINUTE_MS);
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn a_changed_retention_applies_to_what_is_archived_and_spares_the_newest_part() {
+    let store = Store::start().await;
+    let ended_job = archive_with(&store, 0..4, plan_camera(600), "done").await;
+    let job = archive_with(&store, 10..14, plan_camera(600), "processing").await;
+    let key = format!("web/retentions/ada/{STREAM}");
+    let mut keeper = create_keeper(&store);
+
+    for (keep_s, counts) in [(86_400, [4, 4]), (60, [0, 1])] {
+        put_record(&store, &key, json!({"keep_s": keep_s})).await;
+        Box::pin(keeper.run_round(100 * MINUTE_MS)).await.unwrap();
+        for (job, count) in [&ended_job, &job].into_iter().zip(counts) {
+            assert_eq!(count_objects(&store, &keys::segment(job, "")).await, count);
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs the S3 server: run make test"]
+async fn originals_go_once_the_functions_have_passed_them_and_after_an_hour() {
+    let store = Store::start().await;
+    let planned = PlannedBroadcast { hides_original: true, renditions: 1, ..plan_camera(u64::MAX) };
+    let job = archive_with(&store, 10..14, planned, "processing").await;
+    let deleted_job = JobId::from_broadcast("ada", STREAM, 1);
+    for (job, number) in [(&job, 29), (&job, 30), (&job, 500), (&deleted_job, 0)] {
+        put(&store, &keys::original(job, &format_part(number)), "secret").await;
+    }
+
+    let mut keeper = create_keeper(&store);
+    let now_unix_ms = vp_common::clock::unix_ms();
+    for (age_minutes, count) in [(0, 2), (59, 2), (61, 0)] {
+        Box::pin(keeper.run_round(now_unix_ms + age_minutes * MINUTE_MS)).await.unwrap();
+        assert_eq!(count_objects(&store, keys::ORIGINALS).await, count);
+    }
+}
+
+#[test]
+fn cursors_follow_the_shared_cases() {
+    let cases: Value =
+        serde_json::from_str(include_str!("../../tests/cases/archive.json")).unwrap();
+    for case in cases["cursors"].as_array().unwrap() {
+        let text = &case["text"];
+        let parsed = match text.as_str().unwrap().parse() {
+            Ok(Cursor { job, position, since_unix_ms }) => json!({
+                "text": text,
+                "job": job,
+                "position": position,
+                "since_unix_ms": since_unix_ms,
+            }),
+            Err(_) => json!({"text": text, "is_refused": true}),
+        };
+        assert_eq!(parsed, *case);
+    }
 }

@@ -57,6 +57,7 @@ impl Job {
             outputs: recipe.outputs.iter().map(Into::into).collect(),
             duration_s: None,
             planning: None,
+            joined: None,
             spec: JobSpec { recipe, limits: Limits::default(), source: None },
         };
 

@@ -19,8 +19,7 @@ async fn a_stream_is_created_only_with_a_recipe_that_can_run_live() {
         run(store.vpctl().args(["streams", "--owner", "ada"]).args(arguments), code, errors)
     };
 
-    let reason = "hls cannot run live, because poster.jpg is of the kind poster";
-    streams(&["create", "door", "--recipe", "hls"], 64, &[reason]);
+    streams(&["create", "door", "--recipe", "hls-av1"], 64, &["cannot run live", "has AV1"]);
     streams(&["create", "door", "--recipe", "nothing"], 64, &["no recipe \"nothing\"", "own"]);
     let url = streams(&["create", "door", "--recipe", "own"], 0, &[]);
     assert!(url.starts_with("rtmp://host:1935/ada/"), "{url}");
@@ -31,4 +30,17 @@ async fn a_stream_is_created_only_with_a_recipe_that_can_run_live() {
     assert_eq!(listed.len(), 1, "a refused stream was stored: {listed:?}");
     assert_eq!(listed[0]["recipe"], "own");
     assert!(streams(&["list"], 0, &[]).contains("RECIPE"));
+
+    let record_key = format!("web/streams/ada/{}", listed[0]["id"].as_str().unwrap());
+    let read =
+        async |key: &str| store.objects.read::<Value>("cluster", key).await.unwrap().unwrap();
+    let before = read(&record_key).await;
+    streams(&["set", "door", "--recipe", "hls-av1"], 64, &["has AV1"]);
+    let changes = ["set", "door", "--keep", "7d", "--default-recipe", "--yes"];
+    streams(&changes, 0, &["holds 2.1 days", "--quota-gb"]);
+
+    let after = read(&record_key).await;
+    assert_eq!((&after["key_sha256"], &after["recipe"]), (&before["key_sha256"], &Value::Null));
+    let retention = read(&record_key.replace("streams", "retentions")).await;
+    assert_eq!(retention, json!({"keep_s": 7 * 86_400}));
 }

@@ -239,8 +239,7 @@ impl ObjectStore {
         range: Range<u64>,
     ) -> Result<Bytes, StoreError> {
         let call = self.client.get_object().set_if_match(etag.map(quoted));
-        let call = call.range(format!("bytes={}-{}", range.start, range.end - 1));
-        let (body, _) = download(bucket, key, call).await?;
+        let body = download_range(bucket, key, call, &range).await?;
         if body.len() as u64 != range.end - range.start {
             let reason = format!("it lacks the bytes {range:?}");
             return Err(StoreError::Malformed { place: format!("{bucket}/{key}"), reason });
@@ -268,15 +267,9 @@ impl ObjectStore {
         key: &str,
         bytes: u64,
     ) -> Result<Option<Bytes>, StoreError> {
-        let call = self.client.get_object().range(format!("bytes=0-{}", bytes.saturating_sub(1)));
-        match download(bucket, key, call).await {
-            Ok((body, _)) => Ok(Some(body)),
+        match download_range(bucket, key, self.client.get_object(), &(0..bytes)).await {
             Err(StoreError::NotFound { .. }) => Ok(None),
-            // S3 refuses every range of an empty object.
-            Err(StoreError::Refused { reason, .. }) if reason.starts_with("InvalidRange") => {
-                Ok(Some(Bytes::new()))
-            }
-            Err(error) => Err(error),
+            found => found.map(Some),
         }
     }
 
@@ -492,6 +485,22 @@ async fn download(
         reason: error.to_string(),
     })?;
     Ok((body.into_bytes(), etag))
+}
+
+/// Returns as much of a range as the object has.
+async fn download_range(
+    bucket: &str,
+    key: &str,
+    call: GetObjectFluentBuilder,
+    range: &Range<u64>,
+) -> Result<Bytes, StoreError> {
+    let call = call.range(format!("bytes={}-{}", range.start, range.end - 1));
+    match download(bucket, key, call).await {
+        Err(StoreError::Refused { reason, .. }) if reason.starts_with("InvalidRange") => {
+            Ok(Bytes::new())
+        }
+        result => result.map(|(body, _)| body),
+    }
 }
 
 async fn read_pages(

@@ -17,11 +17,11 @@ from vpdriver.storage.records import (
     Plan,
     PlannedBroadcast,
     PlannedUpload,
-    Segment,
     SourceTrack,
     Task,
     Upload,
 )
+from vpdriver.storage.segment_records import Segment
 
 # A record consists of its key, value and headers.
 KafkaRecord = tuple[bytes | None, bytes | None, list[tuple[str, bytes | None]]]

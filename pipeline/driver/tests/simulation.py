@@ -29,15 +29,8 @@ from vpdriver.spark.transcoder import build_failure
 from vpdriver.storage import keys
 from vpdriver.storage.blocks import Block
 from vpdriver.storage.objects import to_json
-from vpdriver.storage.records import (
-    ArchivePart,
-    ArchivePosition,
-    Outcome,
-    PackRange,
-    Request,
-    Task,
-    Tasks,
-)
+from vpdriver.storage.records import ArchivePosition, Outcome, PackRange, Request, Task, Tasks
+from vpdriver.storage.segment_records import ArchivePart
 from vpdriver.storage.segments import format_number
 
 TIMEOUT_S = 100

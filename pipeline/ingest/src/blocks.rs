@@ -24,7 +24,9 @@ pub async fn send_upload(
     plan: &Plan,
     timeout: Duration,
 ) -> anyhow::Result<()> {
-    let block_count = plan.upload()?.block_count();
+    // An export is only announced, and the driver also finds it by itself.
+    let Ok(upload) = plan.upload() else { return kafka.announce(&plan.job, 0).await };
+    let block_count = upload.block_count();
     let mut progress = Progress { next_block: 0, advanced_at: Instant::now() };
     let mut attempt = 0;
 

@@ -200,7 +200,7 @@ impl Ingester {
     async fn send(&self, plan: Plan) -> anyhow::Result<Outcome> {
         let job = plan.job.clone();
         // The record of such a job only announces it, and the driver also finds it by itself.
-        let bypasses_kafka = plan.upload()?.block_sha256.is_empty();
+        let bypasses_kafka = plan.upload().map_or(true, |upload| upload.block_sha256.is_empty());
 
         let is_paused = self.kafka_failed_at.get().is_some_and(|at| at.elapsed() < KAFKA_PAUSE);
         let is_sent = !is_paused && self.produce(plan, self.settings.kafka_timeout).await?;

@@ -21,7 +21,7 @@ impl Series {
     }
 }
 
-/// Where each series ends. The rows are never ahead of the video.
+/// Where each series ends. Live ingest can have written further parts of the video.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ArchiveEnds {
     pub video: ArchivePosition,
@@ -58,15 +58,23 @@ pub struct ArchivePart {
     pub start_unix_ms: u64,
     /// The names of its files begin with this: its number, and a hash of its content.
     pub stem: String,
-    /// The largest rendition, if the part has recorded video.
+    /// The `format` of all its segments.
+    #[serde(default)]
+    pub format: u64,
+    /// The rendition `v0`, if the part has recorded video.
     pub video: Option<ArchivedTrack>,
     pub audio: Option<ArchivedTrack>,
 }
 
-/// One file, which has an initialization segment and then the media segments.
+/// In format version 0 a track is one file, in which the media segments follow an initialization
+/// segment. Since then, each segment has a `place`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct ArchivedTrack {
+    /// The initialization segment precedes the first media segment.
     pub init_bytes: u64,
+    /// The name in HLS's `CODECS`, if vp knows it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub codec: Option<String>,
     pub segments: Vec<ArchivedSegment>,
 }
 
@@ -76,20 +84,30 @@ pub struct ArchivedSegment {
     pub unix_ms: u64,
     pub duration_s: f64,
     pub bytes: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub place: Option<SegmentPlace>,
 }
 
-/// The segments from which a `pack` task makes the next part. The driver is done with all of them.
+/// Where a media segment is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SegmentPlace {
+    /// The number of its `Segment`.
+    pub number: u64,
+    /// Where it begins in that object.
+    pub offset: u64,
+    /// Whether playback can begin with it, which it cannot within a long GOP.
+    pub is_independent: bool,
+}
+
+/// The next part begins at `start`, and ends when it is full or at `end_segment`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct PackRange {
     pub series: Series,
     pub start: ArchivePosition,
     /// This is exclusive.
     pub end_segment: u64,
-    /// Whether the broadcast has no further segment.
-    pub is_last: bool,
-    /// Whether a segment that was left empty gets another attempt, as each does once.
-    #[serde(default)]
-    pub repairs_empty: bool,
+    /// Where that segment begins on the timeline.
+    pub end_s: f64,
 }
 
 /// For how long a stream keeps its archive.
@@ -140,12 +158,12 @@ pub async fn search_parts<E, Answer: Future<Output = Result<bool, E>>>(
     Ok(low)
 }
 
-/// Formats a part's number, so that keys sort by it.
+/// Formats the number of a part or a segment, so that keys sort by it.
 pub fn format_part(number: u64) -> String {
     format!("{number:09}")
 }
 
-/// Returns the number of the part to which an index or a file belongs.
+/// Returns the number in the key of a segment, or of a part's index or file.
 pub fn parse_part(key: &str) -> Option<u64> {
     key.rsplit('/').next()?.split('-').next()?.parse().ok()
 }

@@ -31,6 +31,17 @@ pub struct Upload {
     pub size: u64,
 }
 
+impl Upload {
+    /// Describes the intermediate file of a recording or an export, which has no bucket of its own.
+    pub fn from_joined(job: &JobId, size: u64) -> Self {
+        Self { bucket: String::new(), key: keys::joined(job), etag: String::new(), size }
+    }
+
+    pub fn is_joined(&self) -> bool {
+        self.bucket.is_empty()
+    }
+}
+
 /// What a publisher sends to a live stream in one session, including its reconnections.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Broadcast {

@@ -38,6 +38,8 @@ define_keys! {
     cancel(job: &JobId) = "jobs/{job}/cancel.json";
     /// Asks the driver to resume a broadcast that is held. The driver deletes it.
     retry(job: &JobId) = "jobs/{job}/retry.json";
+    /// Holds the web app's latest retry of the job, so that a repeated request makes no second one.
+    retried(job: &JobId) = "jobs/{job}/retried.json";
     /// Holds the job's `Closed` record.
     closed(job: &JobId) = "jobs/{job}/closed.json";
     /// Holds the `Trace` of a job that is closed.
@@ -67,11 +69,18 @@ define_keys! {
         "streams/{owner}/{stream}/{rank}-{job}";
     /// The prefix of a stream's `broadcast` markers.
     broadcasts(owner: &str, stream: &str) = "streams/{owner}/{stream}/";
+    /// A marker that keeps the retention away from what an export needs, from this time on.
+    export(owner: &str, stream: &str, from_unix_ms: u64, job: &JobId) =
+        "exports/{owner}/{stream}/{from_unix_ms}-{job}";
     /// The prefix of a broadcast's archive.
     archive(job: &JobId) = "archive/{job}/";
+    /// Holds a `Segment` that may be served. `number` has nine digits.
+    segment(job: &JobId, number: &str) = "archive/{job}/segments/{number}";
+    /// Holds a `Segment` that only functions may see, for at most an hour.
+    original(job: &JobId, number: &str) = "originals/{job}/{number}";
     /// Holds an `ArchivePart`. `part` has nine digits.
     archive_part(job: &JobId, series: &str, part: &str) = "archive/{job}/parts/{series}/{part}";
-    /// Holds a track of a part, or the record from which files are assembled.
+    /// Holds the record from which files are assembled, or a track of format version 0.
     archived_video(job: &JobId, name: &str) = "archive/{job}/video/{name}";
     /// Holds a part's rows of one output, or the record from which files are assembled.
     archived_rows(job: &JobId, name: &str) = "archive/{job}/rows/{name}";
@@ -105,8 +114,10 @@ define_keys! {
     progress(job: &JobId) = "work/{job}/progress.json";
     /// Holds a `TracePage`. The names of pages sort by time.
     trace_page(job: &JobId, page: &str) = "work/{job}/trace/{page}";
-    /// Holds a `Segment` of a broadcast. They are numbered from 0, and deleted once archived.
-    segment(job: &JobId, number: &str) = "work/{job}/segments/{number}";
+    /// Holds the `Live` window of a broadcast, once one of its segments has had a task.
+    window(job: &JobId) = "work/{job}/window.json";
+    /// Holds the MP4 to which a recording or an export applies its recipe.
+    joined(job: &JobId) = "work/{job}/joined.mp4";
     /// Holds a `Batch`.
     batch(batch: &str) = "batches/{batch}.json";
     /// An empty marker that exists while a batch runs. The driver finds it among those of the jobs.
@@ -125,7 +136,7 @@ define_keys! {
     batch_omitted(batch: &str, page: u64) = "batch-state/{batch}/omitted/{page}";
     /// Exists if somebody has asked to cancel the batch.
     batch_cancel(batch: &str) = "batch-state/{batch}/cancel";
-    /// Holds the `Reference` of a batch's job until that has ended, or an import's `Submitted`.
+    /// Holds the `Reference` of a batch's job until that has ended, or else a `Submitted`.
     reference(job: &JobId) = "references/{job}";
     /// Holds the PNG with this SHA-256. It expires 90 days after it was last written.
     watermark(owner: &str, sha256: &str) = "watermarks/{owner}/{sha256}";
@@ -142,6 +153,10 @@ pub const OPEN: &str = "open/";
 pub const NEWEST: &str = "newest/";
 pub const OWNERS: &str = "owners/";
 pub const STREAMS: &str = "streams/";
+/// The name of the file that [`joined`] holds.
+pub const JOINED_NAME: &str = "joined.mp4";
+pub const EXPORTS: &str = "exports/";
+pub const ORIGINALS: &str = "originals/";
 pub const ARCHIVE: &str = "archive/";
 pub const BATCHES: &str = "batches/";
 /// Holds the `Captions` record, and exists only while captions are on.

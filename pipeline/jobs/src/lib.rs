@@ -15,6 +15,7 @@ pub mod location;
 pub mod plan;
 pub mod recipe;
 pub mod records;
+pub mod segment;
 pub mod tasks;
 pub mod trace;
 

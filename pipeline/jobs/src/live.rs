@@ -5,38 +5,44 @@ use serde::{Deserialize, Serialize};
 
 pub use vp_media::live::RECIPE;
 
-/// The durations of a segment's tracks, which differ because video and audio frames do not align.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Durations {
-    /// This is 0 in the last segment of a broadcast, which has only audio.
-    pub video_s: f64,
-    pub audio_s: f64,
-    /// Copied video has needed the same initialization segment since the segment with this number.
-    #[serde(default, skip_serializing_if = "is_zero")]
-    pub format: u64,
+/// A rendition that is encoded only for live viewers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Variant {
+    pub width: u32,
+    pub height: u32,
+    pub max_kbps: u32,
 }
 
-fn is_zero(number: &u64) -> bool {
-    *number == 0
-}
-
-/// The sliding window of a broadcast, from which the web app writes its media playlists.
+/// The segments whose tasks the driver has done or skipped. The record `window.json` follows each
+/// segment, whereas `result.json` gets a copy only about once a minute.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Live {
-    /// The media sequence number of the first segment.
+    /// The number of the first segment.
     pub first: u64,
     /// Where the window ends on the timeline.
     #[serde(default)]
     pub end_s: f64,
-    /// The newest transcoded segments, oldest first.
-    pub segments: Vec<Durations>,
-    /// How many of the largest renditions are left out, because the workers cannot keep up.
+    /// The newest segments, oldest first.
+    pub segments: Vec<WindowSegment>,
+    /// How many of the larger renditions are left out, because the workers cannot keep up.
     pub dropped_renditions: usize,
     /// Sentences for the user.
     pub notes: Vec<String>,
     /// Only a broadcast whose recipe has rows has this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rows: Option<RowsProgress>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct WindowSegment {
+    /// This is the `duration_s` of its `Segment`.
+    pub video_s: f64,
+    #[serde(default)]
+    pub format: u64,
+    /// The disposable renditions from this one on exist, and so does the result of any transform.
+    /// Without this, its task was skipped or it has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_rendition: Option<usize>,
 }
 
 impl Live {
@@ -50,7 +56,7 @@ impl Live {
 /// How far the rows of a broadcast are.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RowsProgress {
-    /// All segments before the one with this number have their rows.
+    /// All segments before the one with this number have their rows, or have lost their input.
     pub end: u64,
     /// Where those segments end on the timeline.
     pub end_s: f64,

@@ -12,7 +12,9 @@ use vp_media::model::task::JobSpec;
 use crate::archive::Retention;
 use crate::ids::JobId;
 use crate::input::{BatchItem, Upload};
+use crate::live::Variant;
 use crate::location::Location;
+use crate::records::Finished;
 use crate::trace::Period;
 
 /// The record `plan.json`. Each task gets a copy, so its size must not grow with the video.
@@ -39,6 +41,9 @@ pub struct Plan<Spec = JobSpec> {
     /// When an upload was probed and planned. Only the job's trace uses this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub planning: Option<Period>,
+    /// A recording or an export gets this once its segments are joined, if it has further outputs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub joined: Option<Joined>,
     /// The recipe, limits and probed source are opaque outside Rust.
     #[schemars(with = "serde_json::Value")]
     pub spec: Spec,
@@ -47,6 +52,15 @@ pub struct Plan<Spec = JobSpec> {
 /// A plan without the `spec`, which only tasks need. Whoever reads a job that may be finished uses
 /// this, so that no change of the media model can make its plan unreadable.
 pub type PlanOutline = Plan<IgnoredAny>;
+
+/// What joining a range of an archive has made.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Joined {
+    /// The intermediate file to which the recipe is applied.
+    pub upload: PlannedUpload,
+    /// The plain copies and the rows, which belong to the result however the recipe ends.
+    pub finished: Finished,
+}
 
 /// What the driver needs to know to schedule a job of a batch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -87,11 +101,17 @@ pub struct PlannedUpload {
 pub struct PlannedBroadcast {
     /// The id of the owner's stream.
     pub stream: String,
-    /// The number of video renditions, which is 0 if it keeps no video.
+    /// The number of video renditions, which is 0 if it keeps no video. `v0` is the archived one.
     pub renditions: usize,
-    /// Whether its video goes through an encoder, so that it needs cores of its own.
+    /// The disposable renditions, from `v1` on.
     #[serde(default)]
-    pub is_encoded: bool,
+    pub variants: Vec<Variant>,
+    /// The `EXT-X-TARGETDURATION` of its live playlists. It is 0 in format version 0.
+    #[serde(default)]
+    pub target_s: u32,
+    /// Whether what was sent must not be served or kept, so that its segments are originals.
+    #[serde(default)]
+    pub hides_original: bool,
     /// With rows, this much video must follow a segment before their task can run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rows_lookahead_s: Option<f64>,
@@ -103,13 +123,13 @@ pub struct PlannedBroadcast {
     pub rows_lookahead_frames: u32,
     #[serde(default)]
     pub transform_lookahead_frames: u32,
-    /// A part of its archive lasts about this long. Broadcasts from before archives lack this.
+    /// A part of its archive lasts about this long.
     #[serde(default)]
     pub part_s: f64,
     /// Up to this duration it becomes a recording at its end. It is 0 with a retention.
     #[serde(default)]
     pub max_recording_s: f64,
-    /// This applies once the stream is deleted. Until then, the stream's own does.
+    /// This applies unless the stream's retention has been changed since it was created.
     #[serde(default)]
     pub retention: Retention,
 }
@@ -131,11 +151,11 @@ impl<Spec> Plan<Spec> {
     /// Returns the upload that the job transcodes.
     ///
     /// # Errors
-    /// The job is a broadcast.
+    /// The job is a broadcast or an export whose segments are not joined.
     pub fn upload(&self) -> Result<&PlannedUpload, NoUpload> {
-        match &self.input {
-            PlannedInput::Upload(upload) => Ok(upload),
-            PlannedInput::Broadcast(_) | PlannedInput::Export(_) => Err(NoUpload),
+        match (&self.input, &self.joined) {
+            (PlannedInput::Upload(upload), _) | (_, Some(Joined { upload, .. })) => Ok(upload),
+            _ => Err(NoUpload),
         }
     }
 

@@ -109,8 +109,11 @@ impl Submitted {
             let stored_bytes = self.input.upload().map_or(0, |upload| upload.size);
             markers.push(keys::owned(owner, self.rank(), &self.job, stored_bytes));
         }
-        if let Some(Broadcast { stream, export: None, .. }) = self.input.broadcast() {
-            markers.push(keys::broadcast(owner, stream, self.rank(), &self.job));
+        if let Some(Broadcast { stream, export, .. }) = self.input.broadcast() {
+            markers.push(match export {
+                Some(interval) => keys::export(owner, stream, interval.from_unix_ms, &self.job),
+                None => keys::broadcast(owner, stream, self.rank(), &self.job),
+            });
         }
         markers
     }
@@ -224,6 +227,39 @@ pub struct VideoSummary {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AudioSummary {
     pub duration_s: f64,
+}
+
+/// The fields of the `JobResult` of a job that is done.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Finished {
+    pub warnings: Vec<Warning>,
+    #[serde(default)]
+    pub tracks: Vec<SourceTrack>,
+    pub outputs: Vec<Output>,
+    pub video: Option<VideoSummary>,
+    pub audio: Option<AudioSummary>,
+}
+
+impl Finished {
+    /// Joins the messages of all warnings, as the driver does for the job's `reason`.
+    pub fn reason(&self) -> Option<String> {
+        let messages: Vec<_> = self.warnings.iter().map(|warning| &*warning.message).collect();
+        (!messages.is_empty()).then(|| messages.join(" "))
+    }
+
+    /// Adds the outputs and the warnings of a later stage. An output that it has written again,
+    /// such as a master playlist, replaces the earlier one.
+    #[must_use]
+    pub fn merge(mut self, later: Self) -> Self {
+        self.outputs.retain(|output| later.outputs.iter().all(|new| new.name != output.name));
+        Self {
+            warnings: [self.warnings, later.warnings].concat(),
+            tracks: [self.tracks, later.tracks].concat(),
+            outputs: [self.outputs, later.outputs].concat(),
+            video: self.video.or(later.video),
+            audio: self.audio.or(later.audio),
+        }
+    }
 }
 
 /// A run of a task that has ended without a result.

@@ -8,15 +8,12 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use vp_media::model::task::{UNCHUNKED_TASK, Work};
-use vp_media::model::tracks::SourceTrack;
-use vp_media::model::warning::Warning;
+use vp_media::model::task::{JobSpec, UNCHUNKED_TASK, Work};
 use vp_media::plan::cost::TASK_OVERHEAD_S;
 
 use crate::archive::{ArchivePosition, PackRange};
-use crate::live::Durations;
-use crate::plan::Plan;
-use crate::records::{AudioSummary, Output, VideoSummary};
+use crate::plan::{Joined, Plan};
+pub use crate::records::Finished;
 
 /// The name of the last task of [`Tasks::indexing`]. Its report is the completed plan.
 pub const PLAN_TASK: &str = "plan";
@@ -98,9 +95,12 @@ pub struct Request {
     pub task: Task,
     /// The niceness of ffmpeg.
     pub nice: i32,
-    /// How many of the largest renditions a live task leaves out.
+    /// A live task encodes the disposable renditions from this one on. Without it, it encodes none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_rendition: Option<usize>,
+    /// Whether the task of a segment has failed too often, and must leave black frames or a gap.
     #[serde(default)]
-    pub dropped_renditions: usize,
+    pub is_given_up: bool,
     /// Whether the task must fail instead of leaving out a track on which ffmpeg fails.
     #[serde(default)]
     pub needs_all_tracks: bool,
@@ -116,7 +116,8 @@ impl Request {
             plan: plan.clone(),
             task: task.clone(),
             nice: 0,
-            dropped_renditions: 0,
+            first_rendition: None,
+            is_given_up: false,
             needs_all_tracks: false,
             pack: None,
         }
@@ -197,39 +198,18 @@ pub struct Outcome {
     /// Where the archive ends after `pack`. Without this, its `stages` must run before it can.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub archive: Option<ArchivePosition>,
+    /// A recording or an export sets this instead of `finished` if its recipe has further outputs.
+    /// It has then written `tasks.json`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sequel: Option<Sequel>,
 }
 
-/// The fields of the `JobResult` of a job that is done.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Finished {
-    pub warnings: Vec<Warning>,
-    #[serde(default)]
-    pub tracks: Vec<SourceTrack>,
-    pub outputs: Vec<Output>,
-    pub video: Option<VideoSummary>,
-    pub audio: Option<AudioSummary>,
-}
-
-impl Finished {
-    /// Joins the messages of all warnings, as the driver does for the job's `reason`.
-    pub fn reason(&self) -> Option<String> {
-        let messages: Vec<_> = self.warnings.iter().map(|warning| &*warning.message).collect();
-        (!messages.is_empty()).then(|| messages.join(" "))
-    }
-
-    /// Adds the outputs and the warnings of a later stage. An output that it has written again,
-    /// such as a master playlist, replaces the earlier one.
-    #[must_use]
-    pub fn merge(mut self, later: Self) -> Self {
-        self.outputs.retain(|output| later.outputs.iter().all(|new| new.name != output.name));
-        Self {
-            warnings: [self.warnings, later.warnings].concat(),
-            tracks: [self.tracks, later.tracks].concat(),
-            outputs: [self.outputs, later.outputs].concat(),
-            video: self.video.or(later.video),
-            audio: self.audio.or(later.audio),
-        }
-    }
+/// The driver copies these fields into the plan, and then runs the job like that of an upload.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Sequel {
+    pub joined: Joined,
+    #[schemars(with = "serde_json::Value")]
+    pub spec: JobSpec,
 }
 
 /// The record `progress.json`, which the unchunked task updates while ffmpeg runs.
@@ -237,25 +217,4 @@ impl Finished {
 pub struct Progress {
     /// The fraction that is done, from 0 to 1.
     pub progress: f64,
-}
-
-/// One segment of a broadcast. Live ingest writes the record once Kafka has the task's blocks.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Segment {
-    pub task: Task,
-    /// This task makes the segment's rows, if the recipe has any and the segment has video.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub rows: Option<Task>,
-    pub durations: Durations,
-    /// How many frames the publisher has sent for it.
-    #[serde(default)]
-    pub frames: u64,
-    /// Whether its video is archived, which it is not while the owner's quota is full.
-    #[serde(default)]
-    pub is_recorded: bool,
-    /// Whether the owner's quota is full or nearly so.
-    #[serde(default)]
-    pub is_quota_low: bool,
-    /// Sentences for the user about what the publisher sends.
-    pub notes: Vec<String>,
 }

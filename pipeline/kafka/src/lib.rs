@@ -1,4 +1,4 @@
-//! Sends the blocks of uploads and broadcasts to Kafka, from where the driver consumes them.
+//! Sends the blocks of uploads and the announcements of live segments to Kafka, for the driver.
 //!
 //! Brokers can move, so the leader publishes their addresses in an S3 object, which is read again
 //! after a failure. It is safe to send a block twice, because the driver stores it only once.
@@ -8,7 +8,6 @@ mod producer;
 use std::sync::Arc;
 
 use anyhow::Context;
-use futures::{StreamExt, TryStreamExt, stream};
 use tokio::sync::Mutex;
 use vp_aws::s3::{ObjectStore, backoff};
 use vp_cluster::status::BrokerList;
@@ -84,20 +83,19 @@ impl Kafka {
         *self.connection.lock().await = None;
     }
 
-    /// Makes one attempt to send these blocks. A broadcast calls this for every segment, so it
-    /// reads the list of brokers only if there is no producer.
+    /// Makes one attempt to tell the driver that S3 has the block with this number. A broadcast
+    /// calls this for every segment, so it reads the list of brokers only if there is no producer.
     ///
     /// # Errors
-    /// A block was not acknowledged. The caller can try again.
-    pub async fn send_blocks(&self, job: &JobId, blocks: &[Block<'_>]) -> anyhow::Result<()> {
+    /// The record was not acknowledged.
+    pub async fn announce(&self, job: &JobId, number: u64) -> anyhow::Result<()> {
         let existing = self.connection.lock().await.as_ref().map(|open| open.producer.clone());
         let producer = match existing {
             Some(producer) => producer,
             None => self.connect().await?,
         };
 
-        let sends = stream::iter(blocks).map(|block| producer.send(job, block));
-        let result = sends.buffered(MAX_IN_FLIGHT).try_collect::<()>().await;
+        let result = producer.send(job, &Block { number, byte_range: 0..1, payload: &[] }).await;
         if result.is_err() {
             self.disconnect().await;
         }

@@ -311,8 +311,10 @@ pub mod tests {
         async fn read_level(&self) -> Level {
             let Quota { store, streams, .. } = &self.access.quota;
             let limits = streams.read_limits().await.unwrap();
-            let job_bytes = quota::measure_jobs(store, &streams.web, "ada").await.unwrap();
-            quota::read_level(&streams.web, "ada", &limits, job_bytes).await.unwrap()
+            quota::JobBytes::default()
+                .read_level(store, &streams.web, "ada", &limits)
+                .await
+                .unwrap()
         }
     }
 

@@ -1,43 +1,48 @@
-//! One broadcast. It sends the input of each chunk to Kafka, and then commits the chunk by writing
-//! its segment record to S3.
+//! One broadcast. It writes each chunk to S3 as a segment, announces those that need a task, and
+//! packs the segments into the parts of the archive.
 
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::time::{Duration, Instant};
 
 use futures::{StreamExt, TryStreamExt, stream};
-use vp_common::clock::unix_ms;
+use tokio::task::JoinHandle;
+use vp_jobs::archive::{PackRange, Series};
+use vp_jobs::plan::PlannedBroadcast;
 use vp_jobs::records::{JobResult, Submitted};
-use vp_jobs::tasks::Segment;
+use vp_jobs::segment::Segment;
 use vp_jobs::{Plan, Recipe, input, keys};
-use vp_kafka::Block;
 use vp_media::BadVideo;
-use vp_media::live::{self, ChunkBatch, Recording, Timeline};
+use vp_media::live::{self, PackedChunk, Timeline};
 use vp_media::model::losses::{Loss, Losses};
 use vp_media::model::recipe::LiveVideo;
 use vp_store::archive::write_title;
-use vp_store::web::quota::Level;
 use vp_store::web::streams::{StreamOptions, StreamPath};
 use vp_transcode::Failure;
-use vp_transcode::live::{Archiving, require_chunk};
-use vp_transcode::planning::BLOCK_BYTES;
+use vp_transcode::archive::Archive;
+use vp_transcode::live::{Archiving, Resumption, build_segment};
+use vp_transcode::segments::{NewSegment, Segments};
 
 use crate::notice::Notice;
 use crate::quota::QuotaWatch;
 use crate::services::Services;
 
-/// Block numbers follow the clock, so that a new process does not reuse a number that its
-/// predecessor has sent but not committed.
-const BLOCKS_PER_MS: u64 = 100;
 /// A batch can have a thousand open jobs, whose plans must not delay the recovery of a stream.
 const CONCURRENT_READS: usize = 32;
+/// After this long without a segment, this process may have been paused and replaced.
+const MAX_PAUSE: Duration = Duration::from_secs(20);
 
 pub struct Broadcast {
     services: Rc<Services>,
     plan: Plan,
+    planned: PlannedBroadcast,
     /// It is `None` once this process or another one has ended the broadcast.
     timeline: Option<Timeline>,
-    /// Kafka has the blocks of these segments, but S3 does not have their records yet.
-    uncommitted: VecDeque<Segment>,
+    /// S3 does not have these segments yet.
+    uncommitted: VecDeque<NewSegment>,
+    committed_at: Instant,
+    /// The committed segments that are in no part yet. It is `None` if the workers pack them.
+    unpacked: Option<PackRange>,
     /// What [`Self::add_losses`] has got since the last commit. It must outlive a timeline that is
     /// read again, and a broadcast that another process ends.
     pub unreported: Losses,
@@ -45,10 +50,11 @@ pub struct Broadcast {
     committed_losses: Losses,
     /// Whether the timeline dates from before this process had anything to append.
     may_be_stale: bool,
-    next_block: u64,
-    pub quota: QuotaWatch,
-    /// Why browsers may not play the newest video, if it is copied.
-    pub unplayable_reason: Option<String>,
+    /// Recording does not wait for Kafka, and at most one announcement does.
+    announcement: Option<JoinHandle<()>>,
+    quota: QuotaWatch,
+    /// Why browsers may not play the newest video, if nothing else is offered.
+    obstacle: Option<&'static str>,
 }
 
 impl Broadcast {
@@ -86,7 +92,10 @@ impl Broadcast {
         };
         let plan =
             services.transcoder.begin_broadcast(submitted, recipe, archiving, first_recording);
-        Self::open(services, stream, plan.await?).await
+        let plan = plan.await?;
+        let announcement = services.streams.web.write_newest_broadcast(stream, plan.job.clone());
+        announcement.await.map_err(|error| Failure::Interrupted(error.to_string()))?;
+        Self::open(services, stream, plan).await
     }
 
     /// Finds the broadcasts that an earlier process has left open.
@@ -97,11 +106,15 @@ impl Broadcast {
         let jobs = vp_store::jobs::list_open(store, bucket).await?.into_iter();
         // One damaged plan must not keep live ingest from starting.
         let reads = jobs.map(async |job| store.read_intact(bucket, &keys::plan(&job)).await);
-        let plans: Vec<_> = stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await?;
+        let plans: Vec<Option<Plan>> =
+            stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await?;
 
         let mut broadcasts = Vec::new();
         for plan in plans.into_iter().flatten() {
-            let Some(stream) = StreamPath::from_plan(&plan) else { continue };
+            // The driver ends a broadcast of format version 0.
+            let is_live = plan.broadcast().is_some_and(|planned| planned.target_s > 0);
+            let stream = StreamPath::from_plan(&plan).filter(|_| is_live && plan.joined.is_none());
+            let Some(stream) = stream else { continue };
 
             let mut broadcast = Self::open(services, &stream, plan).await?;
             broadcast.may_be_stale = true;
@@ -118,29 +131,58 @@ impl Broadcast {
         stream: &StreamPath,
         plan: Plan,
     ) -> Result<Self, Failure> {
-        let timeline = services.transcoder.read_timeline(&plan).await?;
-        Ok(Self {
+        let mut broadcast = Self {
             services: services.clone(),
-            committed_losses: timeline.as_ref().map(Timeline::losses).cloned().unwrap_or_default(),
-            timeline,
+            planned: plan.broadcast().cloned().unwrap_or_default(),
             plan,
+            timeline: None,
             uncommitted: VecDeque::new(),
+            committed_at: Instant::now(),
+            unpacked: None,
             unreported: Losses::default(),
+            committed_losses: Losses::default(),
             may_be_stale: false,
-            next_block: 0,
+            announcement: None,
             quota: services.quota.watch(stream.owner.clone()),
-            unplayable_reason: None,
-        })
+            obstacle: None,
+        };
+        broadcast.read_timeline().await?;
+        Ok(broadcast)
     }
 
-    pub fn check_playability(&mut self, recording: &Recording) {
-        if self.plan.spec.recipe.live_video == LiveVideo::Copy {
-            self.unplayable_reason = recording.explain_unplayable();
+    async fn read_timeline(&mut self) -> Result<(), Failure> {
+        let Resumption { timeline, end_segment, end_s } =
+            self.services.transcoder.resume_broadcast(&self.plan).await?;
+        if !self.planned.hides_original {
+            let start = self.archive().find_end().await?;
+            self.unpacked = Some(PackRange { series: Series::Video, start, end_segment, end_s });
         }
+        self.timeline = timeline;
+        Ok(())
+    }
+
+    fn archive(&self) -> Archive<'_> {
+        let store = &*self.services.transcoder.store;
+        Archive { store, job: &self.plan.job, series: Series::Video }
+    }
+
+    /// Whether it was begun with the recipe and the kind of retention that its stream has now.
+    pub fn follows(&self, options: &StreamOptions) -> bool {
+        self.plan.spec.recipe.name == options.recipe.as_deref().unwrap_or(live::RECIPE)
+            && self.has_retention() == options.keep_s.is_some()
+    }
+
+    fn has_retention(&self) -> bool {
+        self.planned.retention.keep_s.is_some()
+    }
+
+    pub fn find_warning(&self) -> Option<Notice> {
+        let unplayable = self.obstacle.map(Notice::Unplayable);
+        Notice::from_quota(self.quota.level(), self.has_retention()).or(unplayable)
     }
 
     pub fn has_ended(&self) -> bool {
-        self.timeline.is_none() && self.uncommitted.is_empty()
+        self.timeline.is_none() && self.uncommitted.is_empty() && !self.is_part_due()
     }
 
     /// Whether its job was cancelled or has failed.
@@ -172,7 +214,7 @@ impl Broadcast {
     }
 
     async fn reread_timeline(&mut self) -> anyhow::Result<()> {
-        self.timeline = self.services.transcoder.read_timeline(&self.plan).await?;
+        self.read_timeline().await?;
         self.note_takeover();
         Ok(())
     }
@@ -186,88 +228,102 @@ impl Broadcast {
         }
     }
 
-    /// Changes the timeline, and sends the resulting chunks to Kafka. The driver sees them only
-    /// after [`Self::commit_segments`].
-    ///
-    /// # Errors
-    /// Kafka is unavailable. The timeline is then unchanged, so the caller can try again.
-    pub async fn extend<Batches: IntoIterator<Item = ChunkBatch>>(
+    /// Changes the timeline. S3 gets the resulting segments from [`Self::commit_segments`].
+    pub fn extend(
         &mut self,
-        change: impl FnOnce(&mut Timeline) -> Batches,
-    ) -> anyhow::Result<()> {
-        let Some(mut timeline) = self.timeline.clone() else { return Ok(()) };
-        let mut segments = Vec::new();
-        for batch in change(&mut timeline) {
-            let block_numbers = self.send_input(&batch.input).await?;
-            segments.extend(vp_transcode::live::build_segments(
-                &self.plan,
-                &batch,
-                &block_numbers,
-            )?);
-        }
+        change: impl FnOnce(&mut Timeline) -> Vec<PackedChunk>,
+    ) -> Result<(), Failure> {
+        let quota_notice = Notice::from_quota(self.quota.level(), self.has_retention());
+        let is_camera = self.plan.spec.recipe.live_video == LiveVideo::Copy;
+        for packed in self.timeline.as_mut().map(change).unwrap_or_default() {
+            self.obstacle = packed.obstacle.filter(|_| is_camera);
+            let mut segment = build_segment(&self.plan, packed)?;
 
-        self.annotate(&mut segments);
-        self.uncommitted.extend(segments);
-        self.timeline = Some(timeline);
+            let record = &mut segment.record;
+            record.is_recorded = quota_notice != Some(Notice::QuotaFull);
+            record.is_quota_low = quota_notice.is_some() && !self.has_retention();
+            let notices =
+                self.obstacle.map(Notice::Unplayable).into_iter().chain(quota_notice.clone());
+            record.notes.extend(notices.map(|notice| notice.to_string()));
+            self.uncommitted.push_back(segment);
+        }
         Ok(())
     }
 
-    fn annotate(&self, segments: &mut [Segment]) {
-        let level = self.quota.level();
-        for segment in segments {
-            segment.is_recorded = level != Level::Full;
-            segment.is_quota_low = level != Level::Fine;
-            segment.notes.extend(self.unplayable_reason.clone());
-            match level {
-                Level::Fine => {}
-                Level::Low => segment.notes.push(Notice::QuotaLow.to_string()),
-                Level::Full => segment.notes.push(Notice::QuotaFull.to_string()),
-            }
-        }
-    }
-
     /// Extends the broadcast by its last chunks.
-    pub async fn end(&mut self) -> anyhow::Result<()> {
-        self.extend(Timeline::end).await?;
+    pub fn end(&mut self) -> Result<(), Failure> {
+        self.extend(Timeline::end)?;
         self.timeline = None;
         Ok(())
     }
 
-    /// Returns the numbers of the blocks into which it has split the input.
-    async fn send_input(&mut self, input: &[u8]) -> anyhow::Result<Vec<u64>> {
-        self.next_block = self.next_block.max(unix_ms() * BLOCKS_PER_MS);
-        let mut blocks = Vec::new();
-        for payload in input.chunks(BLOCK_BYTES as usize) {
-            let byte_range = 0..payload.len() as u64;
-            blocks.push(Block { number: self.next_block, byte_range, payload });
-            self.next_block += 1;
-        }
-
-        self.services.kafka.send_blocks(&self.plan.job, &blocks).await?;
-        Ok(blocks.iter().map(|block| block.number).collect())
-    }
-
-    /// Writes the records of the segments that Kafka has. If another process has taken a segment's
+    /// Writes the new segments, and any part that is due. If another process has taken a segment's
     /// number, this one counts its own segments as lost and continues after those of the other.
     pub async fn commit_segments(&mut self) -> anyhow::Result<()> {
+        let has_news = !self.uncommitted.is_empty();
         while let Some(segment) = self.uncommitted.front() {
-            if !self.is_archived(segment).await?
-                && self.services.transcoder.add_segment(&self.plan.job, segment).await?
-            {
-                self.committed_losses = require_chunk(segment)?.totals.losses.clone();
+            let segments = Segments::as_sent(&*self.services.transcoder.store, &self.plan);
+            if !self.is_passed(segment.record.number).await? && segments.add(segment).await? {
+                let record = segment.record.clone();
                 self.uncommitted.pop_front();
-                self.unreported = Losses::default();
+                self.note_commit(record);
                 continue;
             }
 
             tracing::warn!(job = %self.plan.job, "another live ingest has added a segment");
             self.report_uncommitted().await?;
             self.unreported = Losses::default();
-            // A process that was ending the broadcast leaves it to the one that has the publisher.
             if self.timeline.is_some() {
                 self.reread_timeline().await?;
+            } else {
+                // A process that was ending the broadcast leaves it to the one with the publisher.
+                self.unpacked = None;
             }
             self.uncommitted.clear();
+        }
+
+        if self.timeline.is_none() {
+            self.pack().await?;
+        } else if has_news && let Err(error) = self.pack().await {
+            // The segments are safe, so the next one need not wait for this.
+            tracing::warn!(job = %self.plan.job, %error, "part not written");
+        }
+        Ok(())
+    }
+
+    fn note_commit(&mut self, segment: Segment) {
+        self.committed_at = Instant::now();
+        self.committed_losses = segment.chunk.totals.losses;
+        self.unreported = Losses::default();
+        if let Some(unpacked) = &mut self.unpacked {
+            unpacked.end_segment = segment.number + 1;
+            unpacked.end_s = segment.start_s + segment.duration_s;
+        }
+
+        let needs_worker = segment.task.is_some() || segment.rows.is_some();
+        if needs_worker && self.announcement.as_ref().is_none_or(JoinHandle::is_finished) {
+            let kafka = self.services.kafka.clone();
+            let job = self.plan.job.clone();
+            self.announcement = Some(tokio::spawn(async move {
+                // The driver finds the segment without this too, only later.
+                if let Err(error) = kafka.announce(&job, segment.number).await {
+                    tracing::info!(%job, error = format!("{error:#}"), "segment not announced");
+                }
+            }));
+        }
+    }
+
+    fn is_part_due(&self) -> bool {
+        self.unpacked.as_ref().is_some_and(|PackRange { start, end_segment, end_s, .. }| {
+            let is_full = end_s - start.time_s >= self.planned.part_s;
+            start.segment < *end_segment && (is_full || self.timeline.is_none())
+        })
+    }
+
+    async fn pack(&mut self) -> Result<(), Failure> {
+        while let Some(range) = self.unpacked.clone().filter(|_| self.is_part_due()) {
+            let start = self.archive().pack_video(&range, self.planned.part_s).await?;
+            self.unpacked = Some(PackRange { start, ..range });
         }
         Ok(())
     }
@@ -276,30 +332,34 @@ impl Broadcast {
     /// this process may never store another segment.
     async fn report_uncommitted(&self) -> anyhow::Result<()> {
         let Some(newest) = self.uncommitted.back() else { return Ok(()) };
-        let chunk = require_chunk(newest)?;
+        let chunk = &newest.record.chunk;
         let total = self.timeline.as_ref().map_or(&chunk.totals.losses, Timeline::losses);
         let mut losses = total.since(&self.committed_losses);
         losses.add(Loss::FramesDuringTakeover, self.count_uncommitted_frames());
 
-        // A retry has the same name, whereas another process has sent other blocks.
-        let key = keys::dropped(&self.plan.job, &format!("{}-{}", chunk.number, self.next_block));
+        // A retry has the same name, whereas another process has received it at another time.
+        let name = format!("{}-{}", chunk.number, chunk.span_unix_ms().end);
+        let key = keys::dropped(&self.plan.job, &name);
         self.services.store.write_once(&self.services.results_bucket, &key, &losses).await?;
         Ok(())
     }
 
-    /// The records of archived segments are deleted, so after a long pause of this process a number
-    /// can be free although another one has used it.
-    async fn is_archived(&self, segment: &Segment) -> anyhow::Result<bool> {
+    /// Old segments are deleted, so after a long pause of this process a number can be free
+    /// although another one has used it.
+    async fn is_passed(&self, number: u64) -> anyhow::Result<bool> {
+        if self.committed_at.elapsed() < MAX_PAUSE {
+            return Ok(false);
+        }
         let key = keys::result(&self.plan.job);
         let result = self.services.store.read_intact(&self.services.results_bucket, &key).await?;
-        let archive = result.and_then(|result: JobResult| result.archive).unwrap_or_default();
-        Ok(require_chunk(segment)?.number < archive.video.segment)
+        let ends = result.and_then(|result: JobResult| result.archive).unwrap_or_default();
+        Ok(number < ends.video.segment.max(ends.rows.segment))
     }
 
     /// Counts the publisher's frames that have been appended, but are in no committed segment.
     fn count_uncommitted_frames(&self) -> u64 {
         let pending_frames = self.timeline.as_ref().map_or(0, Timeline::count_pending_frames);
-        pending_frames + self.uncommitted.iter().map(|segment| segment.frames).sum::<u64>()
+        pending_frames + self.uncommitted.iter().map(|segment| segment.record.frames).sum::<u64>()
     }
 }
 
@@ -323,10 +383,9 @@ mod tests {
     use std::fs;
 
     use vp_kafka::Kafka;
-    use vp_media::live::Arrival;
+    use vp_media::live::{Arrival, Recording};
     use vp_media::model::live_chunk::LiveChunk;
     use vp_store::transcoder::create_transcoder;
-    use vp_transcode::live::build_segments;
 
     use super::*;
     use crate::access::tests::{BUCKET, Fixture, ID};
@@ -362,14 +421,13 @@ mod tests {
     /// the chunks of two processes differ.
     async fn commit_recording(broadcast: &mut Broadcast, connected_unix_s: f64) -> LiveChunk {
         let arrival = Arrival { connected_unix_s, completed_unix_s: connected_unix_s + 10.0 };
-        let timeline = broadcast.timeline.as_mut().unwrap();
         let recording = Recording::parse(&read_recording()).unwrap();
-        let mut batch = timeline.append(recording, arrival).or(timeline.interrupt()).unwrap();
+        broadcast.extend(|timeline| timeline.append(recording, arrival)).unwrap();
+        broadcast.extend(Timeline::interrupt).unwrap();
 
-        let segments = build_segments(&broadcast.plan, &batch, &[0]).unwrap();
-        broadcast.uncommitted.extend(segments);
+        let chunk = broadcast.uncommitted[0].record.chunk.clone();
         broadcast.commit_segments().await.unwrap();
-        batch.chunks.remove(0)
+        chunk
     }
 
     fn one_takeover_with(loss: Loss, amount: u64) -> Losses {

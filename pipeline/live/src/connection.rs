@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::process::Stdio;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
@@ -62,6 +62,8 @@ pub struct Status {
     /// Who has closed the connection, and when.
     pub closed: OnceLock<(Closed, SystemTime)>,
     pub lost_packets: AtomicU64,
+    /// This is 0 unless the publisher has said how many tracks it sends.
+    pub announced_tracks: AtomicU8,
     pub last_media_at: watch::Receiver<Instant>,
 }
 
@@ -137,6 +139,7 @@ impl Receiver {
             opened_at: self.opened_at,
             closed: OnceLock::new(),
             lost_packets: AtomicU64::new(0),
+            announced_tracks: AtomicU8::new(0),
             last_media_at,
         });
         let (queue, reports) = mpsc::channel(QUEUED_REPORTS);
@@ -166,6 +169,7 @@ impl Receiver {
                 Report::LostPackets(count) => {
                     status.lost_packets.fetch_add(count.into(), Ordering::Relaxed);
                 }
+                Report::Tracks(count) => status.announced_tracks.store(count, Ordering::Relaxed),
                 Report::Waiting => {
                     media_clock.send_replace(Instant::now());
                 }

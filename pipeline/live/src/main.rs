@@ -1,7 +1,7 @@
 //! Live ingest (`docs/internals/live.md`).
 //!
 //! ```text
-//! listeners ─> a receiver process ─ asks ─> admission ─> a channel ─> broadcast ─> Kafka, S3
+//! listeners ─> a receiver process ─ asks ─> admission ─> a channel ─> broadcast ─> S3, Kafka
 //!                └─ media ─> recorder ─ recordings ─────────┘
 //! ```
 #![forbid(unsafe_code)]

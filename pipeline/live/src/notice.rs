@@ -3,6 +3,8 @@
 
 use std::fmt;
 
+use vp_store::web::quota::Level;
+
 /// Something that has happened to a publisher or a broadcast. A stream shows only its latest one.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Notice {
@@ -16,8 +18,11 @@ pub enum Notice {
 
     QuotaLow,
     QuotaFull,
+    /// These two take their place for a stream with a retention.
+    OldestVideoAtRisk,
+    OldestVideoDropped,
     /// Browsers may not play the copied video, for this reason.
-    Unplayable(String),
+    Unplayable(&'static str),
 
     /// One recording is left out for this reason, but the publisher stays connected.
     RecordingSkipped(String),
@@ -35,6 +40,16 @@ pub enum Notice {
 }
 
 impl Notice {
+    pub fn from_quota(level: Level, has_retention: bool) -> Option<Self> {
+        match (level, has_retention) {
+            (Level::Fine, _) => None,
+            (Level::Low | Level::Dropping, false) => Some(Self::QuotaLow),
+            (Level::Full, false) => Some(Self::QuotaFull),
+            (Level::Low, true) => Some(Self::OldestVideoAtRisk),
+            (Level::Dropping | Level::Full, true) => Some(Self::OldestVideoDropped),
+        }
+    }
+
     /// Whether the owner may have to act.
     pub fn is_problem(&self) -> bool {
         !matches!(self, Self::Connected | Self::Disconnected | Self::Ended)
@@ -93,7 +108,21 @@ impl fmt::Display for Notice {
             Self::QuotaFull => {
                 "Your quota is full, so the stream is not recorded. Delete videos to resume that."
             }
-            Self::Unplayable(reason) => reason,
+            Self::OldestVideoAtRisk => {
+                "Your quota is nearly full. From 90% on, the oldest video is deleted before its \
+                 time. Ask for a larger quota, or delete videos."
+            }
+            Self::OldestVideoDropped => {
+                "Your quota is too small for the retention, so the oldest video is deleted before \
+                 its time. Ask for a larger quota, or delete videos."
+            }
+            Self::Unplayable(reason) => {
+                return write!(
+                    f,
+                    "Browsers may not play this video, because {reason}. It is recorded as it was \
+                     sent. Change the camera's settings, or choose a recipe that encodes the video."
+                );
+            }
         })
     }
 }

@@ -161,7 +161,7 @@ impl Ingest {
         let begin =
             transcoder.begin_broadcast(submitted, live::recipe(), archiving, first_recording);
         let plan = Box::pin(begin).await.unwrap();
-        transcoder.read_timeline(&plan).await.unwrap().unwrap()
+        transcoder.resume_broadcast(&plan).await.unwrap().timeline.unwrap()
     }
 
     /// Terminates TLS for one connection, as the load balancer does. It writes `certificate.pem`.
@@ -388,11 +388,11 @@ async fn g711_is_recorded_although_the_video_begins_long_after_it() {
     let recording = fs::read(recorder.find_oldest_file().unwrap()).unwrap();
     let mut timeline = ingest.begin_broadcast(&recording).await;
     let arrival = live::Arrival { connected_unix_s: 0.0, completed_unix_s: 33.0 };
-    let batch = timeline.append(Recording::parse(&recording).unwrap(), arrival).unwrap();
+    let chunks = timeline.append(Recording::parse(&recording).unwrap(), arrival);
 
-    assert_eq!(batch.notes, [""; 0]);
-    assert_eq!(batch.chunks.last().unwrap().totals.losses, Losses::default());
-    assert_eq!(batch.chunks.iter().map(|chunk| chunk.sent.count).sum::<u64>(), 75);
+    assert!(chunks.iter().all(|packed| packed.notes.is_empty() && packed.audio.is_some()));
+    assert_eq!(chunks.last().unwrap().chunk.totals.losses, Losses::default());
+    assert_eq!(chunks.iter().map(|packed| packed.chunk.sent.count).sum::<u64>(), 75);
     assert_eq!(timeline.duration_s().round(), 33.0);
 }
 
@@ -427,23 +427,23 @@ async fn a_camera_that_is_relayed_as_documented_loses_nothing() {
 
     let paths = recorder.list_files().unwrap();
     let mut timeline = ingest.begin_broadcast(&fs::read(&paths[0]).unwrap()).await;
-    let mut batches = Vec::new();
+    let mut packed_chunks = Vec::new();
     let mut lead_s = 0.0_f64;
     for path in paths {
         let arrival = recorder.describe_arrival(path.metadata().unwrap().modified().unwrap());
         let recording = Recording::parse(&fs::read(path).unwrap()).unwrap();
-        batches.extend(timeline.append(recording, arrival));
+        packed_chunks.extend(timeline.append(recording, arrival));
 
         let connected_s = arrival.completed_unix_s - arrival.connected_unix_s;
         lead_s = lead_s.max(timeline.duration_s() - connected_s);
     }
-    batches.extend(timeline.disconnect());
-    batches.extend(timeline.end());
+    packed_chunks.extend(timeline.disconnect());
+    packed_chunks.extend(timeline.end());
 
-    let chunks: Vec<_> = batches.iter().flat_map(|batch| &batch.chunks).collect();
+    let chunks: Vec<_> = packed_chunks.iter().map(|packed| &packed.chunk).collect();
     assert_eq!(chunks.last().unwrap().totals.losses, Losses::default());
     assert_eq!(chunks.iter().map(|chunk| chunk.sent.count).sum::<u64>(), camera::FRAMES);
     // There would be a note if the audio were missing.
-    assert_eq!(batches.iter().find_map(|batch| batch.notes.first()), None);
+    assert_eq!(packed_chunks.iter().find_map(|packed| packed.notes.first()), None);
     assert!(lead_s > 3.0, "the test has lost its burst: the lead is only {lead_s} s");
 }

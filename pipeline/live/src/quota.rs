@@ -1,7 +1,7 @@
 //! Applies a user's quota and limit of open jobs to broadcasts, and has the archives looked after.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -10,14 +10,12 @@ use vp_aws::s3::StoreError;
 use vp_common::clock::unix_ms;
 use vp_store::Store;
 use vp_store::archive::Keeper;
-use vp_store::web::quota::{self, Level};
+use vp_store::web::quota::{self, JobBytes, Level};
 use vp_store::web::settings::UserLimits;
 use vp_store::web::streams::StreamPath;
 
 use crate::streams::Streams;
 
-/// An owner's jobs are counted this often while there is room, because there can be many.
-const COUNT_JOBS_INTERVAL: Duration = Duration::from_secs(600);
 /// Without a broadcast or an expiry, the archives change only if somebody deletes a job.
 const IDLE_KEEPER_INTERVAL: Duration = Duration::from_secs(300);
 
@@ -53,9 +51,9 @@ impl Quota {
 
         let mut task = JoinSet::new();
         task.spawn(async move {
-            let mut counted = None;
+            let mut job_bytes = JobBytes::default();
             loop {
-                match Box::pin(quota.read_level(&owner, &mut counted)).await {
+                match Box::pin(quota.read_level(&owner, &mut job_bytes)).await {
                     Ok(level) => drop(sender.send(level)),
                     Err(error) => tracing::warn!(owner, %error, "quota not checked"),
                 }
@@ -65,27 +63,9 @@ impl Quota {
         QuotaWatch { _task: task, level }
     }
 
-    /// `counted` has the bytes of the owner's jobs, and when they were counted.
-    async fn read_level(
-        &self,
-        owner: &str,
-        counted: &mut Option<(u64, Instant)>,
-    ) -> Result<Level, StoreError> {
-        let web = &self.streams.web;
+    async fn read_level(&self, owner: &str, job_bytes: &mut JobBytes) -> Result<Level, StoreError> {
         let limits = self.streams.read_running_limits().await?;
-        if let Some((job_bytes, counted_at)) = *counted
-            && counted_at.elapsed() < COUNT_JOBS_INTERVAL
-        {
-            // The owner may have deleted jobs, so a full quota is never judged by an old count.
-            let level = quota::read_level(web, owner, &limits, job_bytes).await?;
-            if level != Level::Full {
-                return Ok(level);
-            }
-        }
-
-        let job_bytes = quota::measure_jobs(&self.store, web, owner).await?;
-        *counted = Some((job_bytes, Instant::now()));
-        quota::read_level(web, owner, &limits, job_bytes).await
+        job_bytes.read_level(&self.store, &self.streams.web, owner, &limits).await
     }
 
     /// Returns whether the owner has too many open jobs for a broadcast on this stream.

@@ -108,6 +108,10 @@ impl Recorder {
         }
     }
 
+    pub fn count_announced_tracks(&self) -> usize {
+        self.status.announced_tracks.load(Ordering::Relaxed).into()
+    }
+
     /// Returns the losses and resets their counts. The reason for a disconnection stays.
     pub fn take_losses(&mut self) -> Losses {
         self.losses.add(Loss::NetworkPackets, self.status.lost_packets.swap(0, Ordering::Relaxed));

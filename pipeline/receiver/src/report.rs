@@ -20,6 +20,8 @@ pub enum Report {
     Media(Vec<u8>),
     /// Media has arrived, but is held back until the tracks are known.
     Waiting,
+    /// MPEG-TS announces so many tracks, including those that the recorder cannot keep.
+    Tracks(u8),
     LostPackets(u32),
     /// The connection ends for this reason, which is a sentence for the user.
     Unusable(String),
@@ -40,6 +42,7 @@ impl Report {
             Self::End => (6, &[]),
             Self::NewFile(AudioMode::Encode) => (7, &[]),
             Self::Waiting => (8, &[]),
+            Self::Tracks(count) => (9, &[*count]),
         };
         let body = &body[..body.len().min(MAX_BODY_BYTES)];
         let length = body.len() as u16;
@@ -63,6 +66,7 @@ impl Report {
             6 => Self::End,
             7 => Self::NewFile(AudioMode::Encode),
             8 => Self::Waiting,
+            9 => Self::Tracks(*body.first()?),
             _ => return None,
         })
     }
@@ -88,6 +92,7 @@ mod tests {
             Report::Media(vec![7; MAX_BODY_BYTES]),
             Report::LostPackets(70_000),
             Report::Waiting,
+            Report::Tracks(3),
             Report::End,
         ] {
             assert_eq!(transmit(&report), Some(report));

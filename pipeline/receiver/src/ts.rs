@@ -1,5 +1,6 @@
-//! Holds back the beginning of MPEG-TS until its program map table (PMT) shows whether the recorder
-//! can copy the audio. The formats are in section 2.4 of ITU-T H.222.0.
+//! Holds back the beginning of MPEG-TS until its program map table (PMT) shows its tracks, and
+//! whether the recorder can copy the audio.
+//! The formats are in section 2.4 of ITU-T H.222.0.
 
 use std::mem;
 
@@ -40,8 +41,11 @@ impl TsWriter {
         }
 
         self.held.extend(payload);
-        match self.find_audio_mode() {
-            Some(audio_mode) => self.open_file(audio_mode),
+        match self.find_stream_types() {
+            Some(types) => {
+                let tracks = Report::Tracks(types.iter().flatten().count() as u8);
+                [vec![tracks], self.open_file(choose_audio_mode(&types))].concat()
+            }
             None if self.held.len() > MAX_HELD_BYTES => self.open_file(AudioMode::Encode),
             None => vec![Report::Waiting],
         }
@@ -53,7 +57,8 @@ impl TsWriter {
         if self.held.is_empty() { vec![] } else { self.open_file(AudioMode::Encode) }
     }
 
-    fn find_audio_mode(&mut self) -> Option<AudioMode> {
+    /// The last type is `None` if the table goes on in another packet.
+    fn find_stream_types(&mut self) -> Option<Vec<Option<u32>>> {
         loop {
             let packet = self.held.get(self.searched_bytes..self.searched_bytes + PACKET_BYTES)?;
             if packet[0] != SYNC_BYTE {
@@ -61,8 +66,10 @@ impl TsWriter {
                 continue;
             }
             if let Some(table) = find_pmt(packet) {
-                // The encoder takes any audio, so it also gets what a longer table may announce.
-                return Some(choose_audio_mode(table).unwrap_or(AudioMode::Encode));
+                let mut types = Vec::new();
+                let is_complete = list_stream_types(table, &mut types).is_some();
+                let unknown_rest = (!is_complete).then_some(None);
+                return Some(types.into_iter().map(Some).chain(unknown_rest).collect());
             }
             self.searched_bytes += PACKET_BYTES;
         }
@@ -90,25 +97,29 @@ fn find_pmt(mut packet: &[u8]) -> Option<&[u8]> {
     (header & UNIT_START != 0 && table_id == PMT_TABLE_ID).then_some(packet)
 }
 
-/// Returns `None` if the packet ends before the table has shown the answer.
-fn choose_audio_mode(mut table: &[u8]) -> Option<AudioMode> {
+/// The encoder takes any audio, so it gets all that may not be AAC.
+fn choose_audio_mode(types: &[Option<u32>]) -> AudioMode {
+    let may_be_audio =
+        |kind: &&Option<u32>| kind.is_none_or(|own| !STREAM_TYPES_WITHOUT_AUDIO.contains(&own));
+    match types.iter().find(may_be_audio) {
+        None | Some(Some(STREAM_TYPE_ADTS)) => AudioMode::Copy,
+        Some(_) => AudioMode::Encode,
+    }
+}
+
+/// Returns `None` if the packet ends before the table.
+fn list_stream_types(mut table: &[u8], types: &mut Vec<u32>) -> Option<()> {
     let section_bytes = take_length(&mut table, 2)?;
     let available_bytes = table.len();
     let _program_version_and_clock = table.split_off(..7)?;
     skip_field(&mut table, 2)?;
 
     while available_bytes - table.len() + CRC_BYTES < section_bytes {
-        let stream_type = take_number(&mut table, 1)?;
-        if stream_type == STREAM_TYPE_ADTS {
-            return Some(AudioMode::Copy);
-        }
-        if !STREAM_TYPES_WITHOUT_AUDIO.contains(&stream_type) {
-            return Some(AudioMode::Encode);
-        }
+        types.push(take_number(&mut table, 1)?);
         let _pid = take_number(&mut table, 2)?;
         skip_field(&mut table, 2)?;
     }
-    Some(AudioMode::Copy)
+    Some(())
 }
 
 /// A length has at most 12 bits, and any others are reserved.
@@ -158,7 +169,7 @@ mod tests {
         for (case, stream_types, audio_mode) in cases {
             let pmt = build_pmt(stream_types);
             let reports = TsWriter::default().write(pmt.clone());
-            assert_eq!(reports, [Report::NewFile(audio_mode), Report::Media(pmt)], "{case}");
+            assert_eq!(reports[1..], [Report::NewFile(audio_mode), Report::Media(pmt)], "{case}");
         }
     }
 
@@ -172,7 +183,10 @@ mod tests {
         assert!(writer.write(Vec::new()).is_empty());
         assert_eq!(writer.write(early.to_vec()), [Report::Waiting]);
         let reports = writer.write(late.to_vec());
-        assert_eq!(reports, [Report::NewFile(AudioMode::Copy), Report::Media(sent)]);
+        assert_eq!(
+            reports,
+            [Report::Tracks(2), Report::NewFile(AudioMode::Copy), Report::Media(sent)]
+        );
         assert_eq!(writer.write(video.clone()), [Report::Media(video)]);
         assert!(writer.finish().is_empty());
     }

@@ -7,35 +7,44 @@ use std::{env, fs, path::Path};
 use schemars::JsonSchema;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
-use vp_jobs::archive::ArchivePart;
+use vp_jobs::archive::{ArchivePart, Retention};
 use vp_jobs::input::Reference;
+use vp_jobs::live::Live;
 use vp_jobs::records::{self, CancelRequest, Closed, JobResult, Manifest, Submitted};
-use vp_jobs::tasks::{Outcome, Progress, RETRY_LIMITS, Request, Segment, Task, Tasks};
+use vp_jobs::segment::{MAX_SEGMENT_RECORD_BYTES, Segment};
+use vp_jobs::tasks::{Outcome, Progress, RETRY_LIMITS, Request, Task, Tasks};
 use vp_jobs::trace::{Trace, TracePage};
 use vp_jobs::{Plan, keys};
-use vp_media::package::hls;
+use vp_media::package::live::{LIVE, LIVE_PREFIX};
 use vp_store::batches::{self, Batch, BatchProgress, ItemFailure, ItemPage, ItemWarnings};
 use vp_store::web::{self, outbox, quota, settings, streams, tokens, users};
 use vp_store::{driver, recipes, status};
 
 /// The records that the driver uses. The types of their fields are generated with them.
 type DriverRecords = (
-    (JobResult, Tasks, Request, Outcome, Progress, Segment, ArchivePart, TracePage),
+    (JobResult, Tasks, Request, Outcome, Progress, TracePage),
     (status::BrokerList, driver::Fallback, driver::CheckpointOwner, driver::KafkaOffsets),
 );
+/// The records of a broadcast's segments and parts.
+type SegmentRecords = (Segment, ArchivePart);
 /// The records with which the driver feeds batches.
 type BatchRecords =
     (Batch, ItemPage, BatchProgress, ItemFailure, ItemWarnings, Reference, CancelRequest);
 /// The web app validates these too, but also builds them, so a field with a default stays optional.
-type JobRecords = (Submitted, Plan, JobResult, Closed, ArchivePart);
+type JobRecords = (Submitted, Plan, JobResult, Closed, SegmentRecords, Live, Retention);
 /// The records that the web app uses.
-type WebRecords = (JobRecords, CancelRequest, Manifest, Trace);
+type WebRecords = ((Submitted, Plan, JobResult, Closed), CancelRequest, Manifest, Trace);
 /// The web app gets a schema for each of these, with which it validates them and fills in defaults.
 type ValidatedRecords = (
     (users::User, users::Identity, tokens::ApiToken, tokens::Invitation, tokens::Share),
     (streams::Stream, streams::StreamOptions, streams::Notice, streams::LiveIngest),
     (settings::WebSettings, quota::Reservations, quota::CachedSum, outbox::OutboxCheckpoint),
-    (vp_store::audit::Entry, quota::ArchiveUsage, outbox::WebhookDelivery),
+    (
+        vp_store::audit::Entry,
+        quota::ArchiveUsage,
+        outbox::WebhookDelivery,
+        streams::NewestBroadcast,
+    ),
     (status::ClusterStatus, status::History, recipes::Catalog),
     (vp_store::search::SearchIndex, vp_jobs::location::BatchAccess),
 );
@@ -85,14 +94,12 @@ fn list_web_constants() -> Vec<(&'static str, Value)> {
         ("MAX_UNSAVED_JOBS", json!(vp_store::search::MAX_UNSAVED_JOBS)),
         ("RETRY_PREFIX", json!(keys::RETRY_PREFIX)),
         ("BACKUP_DAYS", json!(vp_store::backup::BACKUP_DAYS)),
-        ("LIVE_MASTER_PLAYLIST", json!(hls::LIVE)),
+        ("LIVE_MASTER_PLAYLIST", json!(LIVE)),
         ("SEGMENT_OFFSET_S", json!(vp_media::model::time::SEGMENT_OFFSET_S)),
         ("LIVE_RECIPE", json!(vp_jobs::live::RECIPE)),
-        ("EXPORT_SPEC", json!(vp_transcode::live::build_export_spec())),
-        ("EXPORT_OUTPUT", json!(vp_jobs::plan::PlannedOutput::recording())),
         ("MAX_EXPORT_HOURS", json!(vp_store::archive::MAX_EXPORT_HOURS)),
-        ("LIVE_PREFIX", json!(hls::LIVE_PREFIX)),
-        ("LIVE_TARGET_DURATION_S", json!(vp_media::live::TARGET_DURATION_S)),
+        ("LIVE_PREFIX", json!(LIVE_PREFIX)),
+        ("MAX_SEGMENT_RECORD_BYTES", json!(MAX_SEGMENT_RECORD_BYTES)),
     ]
 }
 
@@ -255,11 +262,35 @@ fn generate_python_types(imports: &str, definitions: Map<String, Value>) -> Stri
     code
 }
 
-fn generate_python_batch_records() -> String {
-    let mut definitions = collect_definitions::<BatchRecords>();
-    let shared = collect_definitions::<DriverRecords>();
+/// Returns the definitions that `Records` has beyond those of `Shared`.
+fn collect_further_definitions<Records: JsonSchema, Shared: JsonSchema>() -> Map<String, Value> {
+    let mut definitions = collect_definitions::<Records>();
+    let shared = collect_definitions::<Shared>();
     definitions.retain(|name, _| !shared.contains_key(name));
+    definitions
+}
 
+fn generate_python_segment_records() -> String {
+    let imports = "from typing import NotRequired, TypedDict, final\n\n\
+        from .records import ArchivePosition, Task";
+    let definitions = collect_further_definitions::<SegmentRecords, DriverRecords>();
+    let code = generate_python_types(imports, definitions);
+    format!("{code}\nMAX_SEGMENT_RECORD_BYTES = {MAX_SEGMENT_RECORD_BYTES}\n")
+}
+
+fn generate_typescript_types(definitions: &Map<String, Value>) -> String {
+    let generate = |(name, schema): (&String, &Value)| {
+        format!("\n{}{}", format_comment(schema, "//"), generate_typescript_type(name, schema))
+    };
+    definitions.iter().map(generate).collect()
+}
+
+fn generate_typescript_segment_records() -> String {
+    format!("// {BANNER}\n{}", generate_typescript_types(&collect_definitions::<SegmentRecords>()))
+}
+
+fn generate_python_batch_records() -> String {
+    let definitions = collect_further_definitions::<BatchRecords, DriverRecords>();
     let imports = "from typing import NotRequired, TypedDict, final\n\n\
         from .records import JobId, JobWarning, Location, Upload";
     let mut code = generate_python_types(imports, definitions);
@@ -303,17 +334,17 @@ fn generate_python_keys() -> String {
 
 fn generate_typescript() -> String {
     let mut code = format!("// {BANNER}\n\n");
-    code += "export * from \"./records/keys.ts\";\nexport * from \"./records/web.ts\";\n\n";
+    code += "import type { ArchivePosition } from \"./records/segments.ts\";\n\n";
+    for module in ["keys", "segments", "web"] {
+        code += &format!("export * from \"./records/{module}.ts\";\n");
+    }
+    code += "\n";
     for (name, value) in list_web_constants() {
         let line = format_schema(&format!("export const {name} = "), &value, "") + ";\n";
         let is_long_text = value.is_string() && line.len() > MAX_COLUMNS;
         code += &if is_long_text { line.replacen("= ", "=\n  ", 1) } else { line };
     }
-    for (name, schema) in &collect_definitions::<WebRecords>() {
-        code += &format!("\n{}", format_comment(schema, "//"));
-        code += &generate_typescript_type(name, schema);
-    }
-    code
+    code + &generate_typescript_types(&collect_further_definitions::<WebRecords, SegmentRecords>())
 }
 
 fn generate_validated_types() -> String {
@@ -407,6 +438,8 @@ fn python_and_typescript_have_the_records_and_keys_of_rust() {
     for (name, generated) in [
         ("pipeline/driver/vpdriver/storage/records.py", generate_python_records()),
         ("pipeline/driver/vpdriver/storage/batch_records.py", generate_python_batch_records()),
+        ("pipeline/driver/vpdriver/storage/segment_records.py", generate_python_segment_records()),
+        ("web/service/storage/records/segments.ts", generate_typescript_segment_records()),
         ("pipeline/driver/vpdriver/storage/keys.py", generate_python_keys()),
         ("web/service/storage/records.ts", generate_typescript()),
         ("web/service/storage/records/keys.ts", generate_typescript_keys()),

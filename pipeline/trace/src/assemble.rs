@@ -14,6 +14,8 @@ use crate::cluster::{find_driver_stop, find_instance, select_events};
 /// A shorter gap is just the driver's way from one task to the next.
 const MIN_GAP_MS: u64 = 100;
 const WAITING_FOR_DRIVER: &str = "waiting for the driver";
+/// The driver records no span for a broadcast until one of its segments needs a worker.
+const RECORDING: &str = "recording the stream";
 const WAITING_FOR_INGEST: &str = "waiting for ingest";
 
 pub struct Sources {
@@ -40,7 +42,7 @@ pub fn assemble(sources: Sources) -> Trace {
     for span in complete_driver_spans(&sources, submitted_unix_ms, end_unix_ms) {
         let gap_ms = span.start_unix_ms.saturating_sub(covered_until_ms);
         if gap_ms >= MIN_GAP_MS && !sources.is_partial {
-            let name = WAITING_FOR_DRIVER;
+            let name = if spans.is_empty() { name_first_gap(&sources) } else { WAITING_FOR_DRIVER };
             spans.push(build_span(SpanKind::Wait, name, covered_until_ms, span.start_unix_ms));
         }
         covered_until_ms = covered_until_ms.max(span.end_unix_ms);
@@ -95,6 +97,11 @@ fn list_first_spans(sources: &Sources, submitted_unix_ms: u64) -> Vec<Span> {
     spans
 }
 
+fn name_first_gap(sources: &Sources) -> &'static str {
+    let broadcast = sources.submitted.input.broadcast();
+    if broadcast.is_some_and(|own| own.export.is_none()) { RECORDING } else { WAITING_FOR_DRIVER }
+}
+
 /// Explains the time after the last recorded span.
 fn build_last_span(sources: &Sources, start_unix_ms: u64, end_unix_ms: u64) -> Option<Span> {
     let has_driver_spans = !sources.driver_spans.is_empty();
@@ -106,6 +113,8 @@ fn build_last_span(sources: &Sources, start_unix_ms: u64, end_unix_ms: u64) -> O
         build_span(SpanKind::Wait, WAITING_FOR_INGEST, start_unix_ms, end_unix_ms)
     } else if sources.state.is_final() && has_driver_spans {
         build_span(SpanKind::Publish, "publish", start_unix_ms, end_unix_ms)
+    } else if !has_driver_spans {
+        build_span(SpanKind::Wait, name_first_gap(sources), start_unix_ms, end_unix_ms)
     } else {
         build_span(SpanKind::Wait, WAITING_FOR_DRIVER, start_unix_ms, end_unix_ms)
     };

@@ -1,23 +1,28 @@
-//! Reads the archive of a broadcast. `web/service/live/archive.ts` does that for the web app.
+//! Reads the archive of a broadcast. `web/service/live/archive.ts` does that for the web app, and
+//! both follow `tests/cases/archive.json`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use vp_jobs::archive::{ArchivePart, Series, format_part, parse_part, search_parts};
+use vp_jobs::archive::{
+    ArchivePart, ArchivePosition, Series, format_part, parse_part, search_parts,
+};
 use vp_jobs::{JobId, keys};
 use vp_media::model::live_chunk::LiveChunk;
-use vp_media::model::task::JobSpec;
+use vp_media::model::task::{Extent, RenditionId};
 use vp_media::package::report::Report;
 
 use crate::failure::Failure;
 use crate::store::Store;
 
+/// So many adjacent indexes or segments can be lost without hiding the later ones.
+pub(crate) const MAX_HOLE: u64 = 2;
+
 /// All that is needed to assemble files from a part.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Contents {
-    pub spec: JobSpec,
     pub chunks: Vec<LiveChunk>,
     /// Video has one for each chunk, or none if the part is not recorded.
     pub reports: Vec<Report>,
@@ -44,7 +49,7 @@ impl Archive<'_> {
         }
     }
 
-    pub(crate) fn contents_key(self, stem: &str) -> String {
+    pub fn contents_key(self, stem: &str) -> String {
         self.file_key(&format!("{stem}.json"))
     }
 
@@ -71,21 +76,37 @@ impl Archive<'_> {
         Ok(Some(search_parts(oldest, check).await?))
     }
 
-    /// Reads the part with this number, or else the next, so that one damaged index ends no reader.
-    pub async fn read_next(self, number: u64) -> Result<Option<ArchivePart>, Failure> {
-        match self.read_part(number).await? {
-            Some(part) => Ok(Some(part)),
-            None => self.read_part(number + 1).await,
+    /// Reads the part with this number or one of the next, so that a damaged index ends no reader.
+    pub async fn read_next(self, first: u64) -> Result<Option<ArchivePart>, Failure> {
+        for number in first..=first + MAX_HOLE {
+            if let Some(part) = self.read_part(number).await? {
+                return Ok(Some(part));
+            }
         }
+        Ok(None)
     }
 
-    /// Reads the parts that overlap an interval, and one more, which has the end of their audio.
+    pub async fn find_oldest(self) -> Result<Option<ArchivePart>, Failure> {
+        let Some(number) = self.find_part(|_| false).await? else { return Ok(None) };
+        self.read_next(number).await
+    }
+
+    /// Finds where the newest part ends.
+    pub async fn find_end(self) -> Result<ArchivePosition, Failure> {
+        let Some(end) = self.find_part(|_| true).await? else { return Ok(Default::default()) };
+        let newest = self.read_part(end.saturating_sub(1)).await?;
+        Ok(newest.map(|part| part.end).unwrap_or_default())
+    }
+
+    /// Reads the parts that overlap an interval, and one more on each side. They have the keyframe
+    /// and the audio that go with its first and last frames.
     pub(crate) async fn read_parts(
         self,
         unix_ms: &Range<u64>,
     ) -> Result<Vec<ArchivePart>, Failure> {
         let mut parts = Vec::new();
-        let mut next_number = self.find_part(|part| part.end.unix_ms <= unix_ms.start).await?;
+        let first = self.find_part(|part| part.end.unix_ms <= unix_ms.start).await?;
+        let mut next_number = first.map(|number| number.saturating_sub(1));
         while let Some(number) = next_number
             && let Some(part) = self.read_next(number).await?
         {
@@ -95,28 +116,41 @@ impl Archive<'_> {
         Ok(parts)
     }
 
-    /// Returns `None` if the part has expired, or if its record or one of its tracks is damaged.
-    pub(crate) async fn read_contents(
-        self,
-        part: &ArchivePart,
-    ) -> Result<Option<Contents>, Failure> {
+    /// Leaves out each chunk whose objects are missing or too short, and all if the record is.
+    pub(crate) async fn read_contents(self, part: &ArchivePart) -> Result<Contents, Failure> {
         let contents = self.store.read_intact::<Contents>(&self.contents_key(&part.stem)).await?;
-        let Some(contents) = contents else { return Ok(None) };
-
-        let encodings = contents.reports.iter().flat_map(|report| &report.encoded);
-        let segments = encodings.flat_map(|encoded| &encoded.segments);
-        let sizes: BTreeMap<&str, u64> = segments
-            .filter_map(|segment| {
-                Some((&*segment.artifact, segment.place.as_ref()?.artifact_bytes))
-            })
-            .collect();
-        for (key, bytes) in sizes {
-            match self.store.get_range(key, bytes.saturating_sub(1)..bytes).await {
-                Err(Failure::Broken(_)) => return Ok(None),
-                result => result?,
-            };
+        let contents = contents.unwrap_or_default();
+        if self.series == Series::Rows || contents.reports.is_empty() {
+            return Ok(contents);
         }
-        Ok(Some(contents))
+
+        let mut intact = Contents::default();
+        let mut checked = BTreeMap::new();
+        for (chunk, mut report) in contents.chunks.into_iter().zip(contents.reports) {
+            // Format version 0 also has the smaller renditions.
+            report.encoded.retain(|encoded| !matches!(encoded.rendition, RenditionId::Video(1..)));
+            let mut is_intact = true;
+            for segment in report.encoded.iter().flat_map(|encoded| &encoded.segments) {
+                let Extent { artifact, artifact_bytes, .. } = segment.extent();
+                if !checked.contains_key(&artifact) {
+                    let has_bytes = self.has_bytes(&artifact, artifact_bytes).await?;
+                    checked.insert(artifact.clone(), has_bytes);
+                }
+                is_intact &= checked[&artifact];
+            }
+            if is_intact {
+                intact.chunks.push(chunk);
+                intact.reports.push(report);
+            }
+        }
+        Ok(intact)
+    }
+
+    async fn has_bytes(self, key: &str, bytes: u64) -> Result<bool, Failure> {
+        match self.store.get_range(key, bytes.saturating_sub(1)..bytes).await {
+            Err(Failure::Broken(_)) => Ok(false),
+            result => result.map(|_| true),
+        }
     }
 }
 

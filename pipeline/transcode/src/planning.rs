@@ -83,7 +83,7 @@ pub(crate) struct PlannedWork {
 }
 
 impl Transcoder {
-    /// Probes a registered upload and stores its plan. If it has a plan already, that one stays.
+    /// Stores the plan of a registered upload or export. If it has a plan already, that one stays.
     ///
     /// # Errors
     /// After [`Failure::Bad`] the job must fail. After other errors the caller can try again.
@@ -94,6 +94,9 @@ impl Transcoder {
         settings: Settings,
         ffprobe: &dyn Ffprobe,
     ) -> Result<Plan, Failure> {
+        if submitted.input.broadcast().is_some() {
+            return self.plan_export(submitted, recipe, settings.limits).await;
+        }
         match self.plan_job(submitted, recipe, settings, ffprobe).await {
             Ok(job) => Ok(job.plan),
             Err(failure) => Err(failure.resolve_refusal(submitted.input.upload().is_none())),
@@ -150,6 +153,7 @@ impl Transcoder {
             outputs: recipe.outputs.iter().map(Into::into).collect(),
             duration_s: None,
             planning: None,
+            joined: None,
             spec: JobSpec { recipe, limits, source: None },
         };
         let mut work = match probe {

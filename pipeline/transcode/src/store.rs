@@ -28,6 +28,11 @@ pub trait Store: Debug + Send + Sync {
     /// Reads a byte range, which must not be empty, of an object that must exist.
     async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, Failure>;
 
+    /// Returns up to so many of an object's first bytes, or `None` if it does not exist.
+    async fn get_prefix(&self, key: &str, bytes: u64) -> Result<Option<Bytes>, Failure> {
+        Ok(self.get(key).await?.map(|object| object.slice(..object.len().min(bytes as usize))))
+    }
+
     /// Copies an object to a file without holding it in memory. Returns whether it exists.
     async fn download(&self, key: &str, path: &Path) -> Result<bool, Failure>;
 

@@ -38,6 +38,9 @@ impl UploadReader {
     }
 
     pub async fn read(&self, range: Range<u64>) -> Result<Bytes, Failure> {
+        if self.upload.is_joined() {
+            return self.store.get_range(&self.upload.key, range).await;
+        }
         self.store.read_upload(&self.upload, range).await?.ok_or_else(Failure::upload_gone)
     }
 
@@ -52,7 +55,7 @@ impl UploadReader {
 
     /// Links the file into the scratch directory if it is on this machine. Returns whether it did.
     pub fn try_link(&self, scratch: &Scratch, name: &str) -> io::Result<bool> {
-        match self.store.find_local_upload(&self.upload) {
+        match self.store.find_local_upload(&self.upload).filter(|_| !self.upload.is_joined()) {
             Some(path) => scratch.try_link_input(&path, name),
             None => Ok(false),
         }

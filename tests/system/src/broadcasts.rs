@@ -10,7 +10,8 @@ use std::{
 use anyhow::{Context, ensure};
 use serde_json::Value;
 use vp_jobs::archive::{format_part, parse_part};
-use vp_jobs::live::{Live, MAX_SEGMENT_RECORD_BYTES, Segment};
+use vp_jobs::live::Live;
+use vp_jobs::segment::{MAX_SEGMENT_RECORD_BYTES, Segment};
 use vp_jobs::{JobId, keys};
 use vp_testkit::program::Program;
 

@@ -36,7 +36,9 @@ pub use self::groups::{GROUPS, NODE_GROUPS, ResizeArguments, ScaleArguments};
 pub use self::jobs::{JobsCommand, JobsListArguments, RowsArguments, SubmitArguments};
 pub use self::logs::{AuditArguments, BundleArguments, LogsArguments};
 pub use self::recipes::{RecipesArguments, RecipesCommand};
-pub use self::streams::{ExportArguments, StreamRowsArguments, StreamsArguments, StreamsCommand};
+pub use self::streams::{
+    ExportArguments, StreamChanges, StreamRowsArguments, StreamsArguments, StreamsCommand,
+};
 pub use self::users::UserCommand;
 
 const HELP_FOOTER: &str = "\

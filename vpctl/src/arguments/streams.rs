@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use vp_store::archive::Cursor;
-use vp_store::web::streams::StreamOptions;
+use vp_store::web::streams::{StreamOptions, parse_seconds};
 
 use super::logs::parse_age;
 
@@ -13,6 +13,7 @@ Examples:
   url=$(vpctl streams create talk)
   ffmpeg -re -i video.mp4 -c:v libx264 -preset veryfast -g 50 -c:a aac -f flv \"$url\"
   vpctl streams create door --keep 7d --recipe watch
+  vpctl streams set door --keep 30d
   vpctl streams rows door --since 10m --follow
   vpctl streams export door --from 2h --to 1h --wait
 Each broadcast is a job. It plays in the web app, and ends a minute after its publisher stops.";
@@ -33,6 +34,8 @@ pub enum StreamsCommand {
     Create(StreamOptions),
     /// List the streams, and what last happened to their publishers
     List,
+    /// Change the retention or the recipe; the key stays
+    Set(StreamChanges),
     /// Print the rows of a stream's functions, across its broadcasts
     Rows(StreamRowsArguments),
     /// Make a video from a stream's archive; prints the id of its job
@@ -50,6 +53,31 @@ pub enum StreamsCommand {
         #[arg(short, long)]
         yes: bool,
     },
+}
+
+#[derive(Debug, Args)]
+#[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
+pub struct StreamChanges {
+    /// Id or name of the stream
+    pub stream: String,
+    /// Recipe of its broadcasts; a running one ends, and the next begins at once
+    #[arg(short, long, value_name = "NAME", group = "change")]
+    pub recipe: Option<String>,
+    /// Use the default recipe again
+    #[arg(long, group = "change", conflicts_with = "recipe")]
+    pub default_recipe: bool,
+    /// Delete video after this time, such as 7d, also what is already archived
+    #[arg(long, value_name = "DURATION", value_parser = parse_seconds, group = "change")]
+    pub keep: Option<u64>,
+    /// Keep rows for this long, if that is longer than their video
+    #[arg(long, value_name = "DURATION", value_parser = parse_seconds, group = "change")]
+    pub keep_rows: Option<u64>,
+    /// Keep everything until it is deleted
+    #[arg(long, group = "change", conflicts_with_all = ["keep", "keep_rows"])]
+    pub keep_all: bool,
+    /// Do not ask before the retention is shortened
+    #[arg(short, long)]
+    pub yes: bool,
 }
 
 #[derive(Debug, Args)]
@@ -79,6 +107,9 @@ pub struct ExportArguments {
     /// End at this age or time [default: now]
     #[arg(long, value_name = "TIME", value_parser = parse_age)]
     pub to: Option<Duration>,
+    /// Apply this recipe [default: copy the video as it was archived]
+    #[arg(short, long, value_name = "NAME")]
+    pub recipe: Option<String>,
     /// Wait until the video is done
     #[arg(short, long)]
     pub wait: bool,

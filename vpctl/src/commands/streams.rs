@@ -6,15 +6,18 @@ use serde_json::json;
 use vp_common::clock::unix_ms;
 use vp_jobs::archive::Retention;
 use vp_jobs::input::Interval;
-use vp_store::archive::{self, Start, StreamRows};
+use vp_store::archive::{self, Cursor, StreamRows};
 use vp_store::jobs::RowsPage;
 use vp_store::recipes::refuse_outdated;
-use vp_store::web::streams::{Notice, StreamSummary, StreamWithKey};
-use vp_store::{Listing, Store};
+use vp_store::web::quota::find_streams_share;
+use vp_store::web::streams::{Notice, StreamOptions, StreamSummary, StreamWithKey};
+use vp_store::{ClusterStore, Error, Listing, Store};
 
 use super::jobs::{rows, wait_for_job};
 use super::user::warn_of_unknown_owner;
-use crate::arguments::{ExportArguments, StreamRowsArguments, StreamsArguments, StreamsCommand};
+use crate::arguments::{
+    ExportArguments, StreamChanges, StreamRowsArguments, StreamsArguments, StreamsCommand,
+};
 use crate::context::Context;
 use crate::failure::Exit;
 use crate::terminal::{Screen, confirm_deletion};
@@ -22,6 +25,8 @@ use crate::view;
 use crate::view::table::Table;
 use crate::view::units::{format_duration, to_unix_ms};
 
+/// A usual camera of 1080p sends 4 Mbit/s.
+const CAMERA_BYTES_PER_S: u64 = 500_000;
 /// Looking for a new broadcast is a listing, which S3 bills like a write.
 const OFF_AIR_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -32,12 +37,15 @@ pub async fn run(context: &Context, screen: &Screen, arguments: StreamsArguments
 
     match arguments.command {
         StreamsCommand::Create(options) => {
-            if let Some(recipe) = &options.recipe
-                && let Ok(store) = context.store().await
-            {
-                refuse_outdated(&store, recipe).await?;
-            }
-            show_key(screen, &web.create_stream(owner, options).await?)
+            check_recipe(context, options.recipe.as_deref()).await?;
+            let stream = web.create_stream(owner, options).await?;
+            let exit = show_key(screen, &stream);
+            note_capacity(&web, screen, owner, stream.retention).await;
+            exit
+        }
+        StreamsCommand::Set(changes) => {
+            check_recipe(context, changes.recipe.as_deref()).await?;
+            change(&web, screen, owner, changes).await
         }
         StreamsCommand::List => show_list(screen, web.list_streams(owner).await?),
         StreamsCommand::Rows(arguments) => {
@@ -65,6 +73,72 @@ pub async fn run(context: &Context, screen: &Screen, arguments: StreamsArguments
     }
 }
 
+async fn check_recipe(context: &Context, recipe: Option<&str>) -> Result<(), Error> {
+    match (recipe, context.store().await) {
+        (Some(recipe), Ok(store)) => refuse_outdated(&store, recipe).await,
+        _ => Ok(()),
+    }
+}
+
+async fn change(web: &ClusterStore, screen: &Screen, owner: &str, changes: StreamChanges) -> Exit {
+    let StreamChanges { stream, recipe, default_recipe, keep, keep_rows, keep_all, yes } = changes;
+    let path = web.find_stream(owner, &stream).await?;
+    let old = web.read_stream_options(&path).await?;
+    let new = StreamOptions {
+        name: old.name.clone(),
+        recipe: recipe.or(old.recipe.clone()).filter(|_| !default_recipe),
+        keep_s: keep.or(old.keep_s).filter(|_| !keep_all),
+        keep_rows_s: keep_rows.or(old.keep_rows_s).filter(|_| !keep_all),
+    };
+    if new.keep_rows_s.is_some() && new.keep_s.is_none() {
+        return Err(Error::Invalid("--keep-rows needs a retention: add --keep".to_owned()).into());
+    }
+
+    let retention = new.retention();
+    let is_shorter = |new_s: Option<u64>, old_s: Option<u64>| {
+        new_s.unwrap_or(u64::MAX) < old_s.unwrap_or(u64::MAX)
+    };
+    if is_shorter(new.keep_s, old.keep_s)
+        || is_shorter(retention.resolve_rows_s(), old.retention().resolve_rows_s())
+    {
+        let question = format!("This deletes all in the archive of {stream} that is older.");
+        confirm_deletion(screen, &question, yes).await?;
+    }
+
+    web.change_stream(&path, &new).await?;
+    let recipe = new
+        .recipe
+        .as_ref()
+        .map_or("the default recipe".into(), |name| format!("the recipe {name}"));
+    let text = format!("stream {stream} has {recipe}, and {}\n", describe_retention(retention));
+    let mut record = json!(new);
+    record["id"] = json!(path.id);
+    let exit = view::show(screen, &record, &text);
+    note_capacity(web, screen, owner, retention).await;
+    exit
+}
+
+/// The stream works without this note, so a failure is ignored.
+async fn note_capacity(web: &ClusterStore, screen: &Screen, owner: &str, retention: Retention) {
+    if let Some(keep_s) = retention.keep_s
+        && let Ok(Some(bytes)) = find_streams_share(web, owner).await
+    {
+        screen.note(&describe_capacity(owner, bytes, keep_s));
+    }
+}
+
+fn describe_capacity(owner: &str, bytes: u64, keep_s: u64) -> String {
+    let capacity_s = bytes / CAMERA_BYTES_PER_S;
+    let days = capacity_s as f64 / 86_400.0;
+    let capacity = format!("the quota of {owner} holds {days:.1} days of one camera at 4 Mbit/s");
+    if capacity_s >= keep_s {
+        return capacity;
+    }
+    format!(
+        "{capacity}, and older video then makes room; `vpctl user set {owner} --quota-gb` raises it"
+    )
+}
+
 async fn print_rows(
     store: &Store,
     screen: &Screen,
@@ -72,7 +146,8 @@ async fn print_rows(
     arguments: StreamRowsArguments,
 ) -> Exit {
     let StreamRowsArguments { stream, name, follow, since, after } = arguments;
-    let start = after.map_or(Start::Since { unix_ms: since.map_or(0, to_unix_ms) }, Start::After);
+    let since_unix_ms = since.map_or(0, to_unix_ms);
+    let start = after.unwrap_or(Cursor { since_unix_ms, ..Cursor::default() });
     let path = archive::find_stream(store, owner, &stream).await?;
 
     let mut reader = StreamRows::new(store, path, name, start);
@@ -87,11 +162,14 @@ async fn print_rows(
 }
 
 async fn export(store: &Store, screen: &Screen, owner: &str, arguments: ExportArguments) -> Exit {
-    let ExportArguments { stream, from, to, wait } = arguments;
+    let ExportArguments { stream, from, to, recipe, wait } = arguments;
+    if let Some(recipe) = &recipe {
+        refuse_outdated(store, recipe).await?;
+    }
     let interval =
         Interval { from_unix_ms: to_unix_ms(from), to_unix_ms: to_unix_ms(to.unwrap_or_default()) };
     let path = archive::find_stream(store, owner, &stream).await?;
-    let job = archive::export(store, &path, interval).await?;
+    let job = archive::export(store, &path, interval, recipe.as_deref()).await?;
     if wait {
         return wait_for_job(store, screen, &job, &stream).await;
     }

@@ -32,8 +32,7 @@ import { Retries } from "./retries.ts";
 
 /** The outputs of a job that is done never change, and neither do the playlists of a preview. */
 export const IMMUTABLE_MAX_AGE_MS = 60_000;
-/** In the cluster's bucket, this has the time of submission of each job that is being deleted. */
-const DELETIONS = "web/deletions/";
+const DELETIONS = keys.deletion("");
 
 type Export = Omit<Broadcast, "started_unix_ms"> &
   Pick<Submitted, "recipe" | "recipe_version"> & { export: Interval };
@@ -228,7 +227,7 @@ export class JobActions {
     const { job: id, owner } = job;
     const { uploads, results, cluster } = this.#buckets;
     const submitted = this.#index.cachedSubmission(id);
-    await this.#store.put(cluster, DELETIONS + id, String(job.submitted_unix_ms));
+    await this.#store.put(cluster, keys.deletion(id), String(job.submitted_unix_ms));
 
     const original = await this.#findOriginal(id);
     // This marker comes first, so that the copy is counted at every moment (quota.ts).
@@ -256,7 +255,7 @@ export class JobActions {
     for (const prefix of [keys.output(id, ""), keys.archive(id), keys.work(id)]) {
       await this.#store.deleteAll(this.#buckets.results, prefix);
     }
-    await this.#store.delete(this.#buckets.cluster, [DELETIONS + id]);
+    await this.#store.delete(this.#buckets.cluster, [keys.deletion(id)]);
   }
 
   /** Deletes what an owner has besides jobs: the images of watermarks, and the search index. */

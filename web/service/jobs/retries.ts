@@ -39,7 +39,7 @@ export class Retries {
 
   /** Returns the job's retry that is open, or else a new one. Throws if that takes long. */
   async ensure(id: string, submit: Submit): Promise<string> {
-    const key = `${keys.records(id)}retried.json`;
+    const key = keys.retried(id);
     const deadline = performance.now() + PATIENCE_MS;
     for (; performance.now() < deadline; await sleep(POLL_MS)) {
       const stored = await this.#store.readVersion(this.#bucket, key);

@@ -24,7 +24,6 @@ from vpdriver.storage.records import (
     ASSEMBLE_TASK,
     UNCHUNKED_TASK,
     ArchiveEnds,
-    ArchivePart,
     ArchivePosition,
     JobResult,
     Live,
@@ -33,6 +32,7 @@ from vpdriver.storage.records import (
     Series,
     Tasks,
 )
+from vpdriver.storage.segment_records import ArchivePart
 
 from .event_loop import REQUEST_THREADS, EventLoop, in_thread
 from .feeder import find_batch_ids

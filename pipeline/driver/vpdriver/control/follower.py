@@ -8,7 +8,7 @@ from vpdriver.jobs.broadcast import BroadcastJob
 from vpdriver.jobs.job import Stage
 from vpdriver.storage import fence, keys, validation
 from vpdriver.storage.objects import Store
-from vpdriver.storage.records import ArchivePart
+from vpdriver.storage.segment_records import ArchivePart
 from vpdriver.storage.segments import Segments, format_number
 
 from .dispatcher import Dispatcher

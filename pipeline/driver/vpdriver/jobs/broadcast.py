@@ -17,11 +17,11 @@ from vpdriver.storage.records import (
     PackRange,
     Plan,
     PlannedBroadcast,
-    Segment,
     Series,
     Task,
     TaskState,
 )
+from vpdriver.storage.segment_records import Segment
 
 from . import stalls
 from .archiver import MAX_REPAIR_ROUNDS, Archiver

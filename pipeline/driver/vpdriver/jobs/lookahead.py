@@ -2,7 +2,8 @@
 
 from dataclasses import dataclass
 
-from vpdriver.storage.records import Segment, Task
+from vpdriver.storage.records import Task
+from vpdriver.storage.segment_records import Segment
 
 # A task waits at most so much longer if the frames are sparse (`MAX_SPARSE_REACH_S` in vp-media).
 MAX_SPARSE_WAIT_S = 60.0

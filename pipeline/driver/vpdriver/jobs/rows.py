@@ -2,7 +2,8 @@
 
 import math
 
-from vpdriver.storage.records import RowsProgress, Segment, Task
+from vpdriver.storage.records import RowsProgress, Task
+from vpdriver.storage.segment_records import Segment
 
 from .lookahead import Lookahead
 

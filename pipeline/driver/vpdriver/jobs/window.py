@@ -4,7 +4,8 @@ from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from vpdriver.storage.records import Live, Segment, WindowSegment
+from vpdriver.storage.records import Live, WindowSegment
+from vpdriver.storage.segment_records import Segment
 
 # A media playlist is a sliding window. A player that has paused for longer jumps to the live edge.
 WINDOW_SEGMENTS = 30

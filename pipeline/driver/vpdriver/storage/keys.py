@@ -43,6 +43,11 @@ def retry(job: str) -> str:
     return f"jobs/{job}/retry.json"
 
 
+# Holds the web app's latest retry of the job, so that a repeated request makes no second one.
+def retried(job: str) -> str:
+    return f"jobs/{job}/retried.json"
+
+
 # Holds the job's `Closed` record.
 def closed(job: str) -> str:
     return f"jobs/{job}/closed.json"

@@ -10,21 +10,6 @@ class ArchiveEnds(TypedDict):
     video: ArchivePosition
 
 
-# The index of a part. It is written last, and only once.
-@final
-class ArchivePart(TypedDict):
-    audio: NotRequired[ArchivedTrack | None]
-    end: ArchivePosition
-    # The `format` of all its segments.
-    format: NotRequired[int]
-    start: ArchivePosition
-    start_unix_ms: int
-    # The names of its files begin with this: its number, and a hash of its content.
-    stem: str
-    # The rendition `v0`, if the part has recorded video.
-    video: NotRequired[ArchivedTrack | None]
-
-
 # The boundary before a part, with the running totals of all earlier parts.
 @final
 class ArchivePosition(TypedDict):
@@ -38,26 +23,6 @@ class ArchivePosition(TypedDict):
     time_s: float
     # When their last frame has ended.
     unix_ms: int
-
-
-@final
-class ArchivedSegment(TypedDict):
-    bytes: int
-    duration_s: float
-    place: NotRequired[SegmentPlace | None]
-    # When its video has begun.
-    unix_ms: int
-
-
-# In format version 0 a track is one file, in which the media segments follow an initialization
-# segment. Since then, each segment has a `place`.
-@final
-class ArchivedTrack(TypedDict):
-    # The name in HLS's `CODECS`, if vp knows it.
-    codec: NotRequired[str | None]
-    # The initialization segment precedes the first media segment.
-    init_bytes: int
-    segments: list[ArchivedSegment]
 
 
 # The duration of the transcoded audio.
@@ -396,73 +361,6 @@ class RowsProgress(TypedDict):
     end_s: float
     # How much more video has arrived.
     lag_s: float
-
-
-# One segment of a broadcast. Its object consists of this record as one line of JSON, a line that
-# describes its samples, and its tracks.
-@final
-class Segment(TypedDict):
-    # It has none until the publisher has sent audio.
-    audio: NotRequired[SegmentTrack | None]
-    # This is opaque outside Rust.
-    chunk: object
-    # This is 0 in the last segment of a broadcast, which has no tracks.
-    duration_s: float
-    # The largest disposable rendition that viewers need. Larger ones would only repeat `v0`.
-    first_rendition: int
-    # How often the format has changed so far, which is its discontinuity sequence number.
-    format: int
-    # How many frames the publisher has sent for it.
-    frames: int
-    # Whether the video has had CEA-608 captions in this format.
-    has_closed_captions: bool
-    # Whether viewers get its video as the rendition `v0`.
-    is_playable: bool
-    # Whether the owner's quota is about to stop the recording, or has done so.
-    is_quota_low: bool
-    # Whether it stays in the archive. That can be false only if the stream has no retention.
-    is_recorded: bool
-    # Sentences for the user about what the publisher sends.
-    notes: list[str]
-    number: int
-    # The length of the second line, with its newline.
-    report_bytes: int
-    # This task makes its rows, if the recipe has any and it is not the last segment.
-    rows: NotRequired[Task | None]
-    # Where it begins on the timeline.
-    start_s: float
-    # This task encodes the transform and the disposable renditions, if it needs any.
-    task: NotRequired[Task | None]
-    # When its first frame has arrived.
-    unix_ms: int
-    # It has none if no frame begins during it.
-    video: NotRequired[SegmentTrack | None]
-
-
-# Where a media segment is stored.
-@final
-class SegmentPlace(TypedDict):
-    # Whether playback can begin with it, which it cannot within a long GOP.
-    is_independent: bool
-    # The number of its `Segment`.
-    number: int
-    # Where it begins in that object.
-    offset: int
-
-
-# An initialization segment, which a media segment follows.
-@final
-class SegmentTrack(TypedDict):
-    # The size of the media segment.
-    bytes: int
-    # The name in HLS's `CODECS`, if vp knows it.
-    codec: NotRequired[str | None]
-    height: NotRequired[int | None]
-    init_bytes: int
-    # Where it begins, counted from the end of the object's first line.
-    offset: int
-    # Only video has a size.
-    width: NotRequired[int | None]
 
 
 # The driver copies these fields into the plan, and then runs the job like that of an upload.

@@ -9,10 +9,7 @@ from vpdriver.common.errors import Damaged
 
 from . import keys, validation
 from .objects import Store, parse_json
-from .records import Segment
-
-# This is `MAX_SEGMENT_RECORD_BYTES` in vp-jobs.
-MAX_RECORD_BYTES = 8192
+from .segment_records import MAX_SEGMENT_RECORD_BYTES, Segment
 
 
 def format_number(number: int) -> str:
@@ -36,7 +33,7 @@ class Segments:
     def read(self, number: int) -> Segment | None:
         """Returns None if the segment does not exist. Raises Damaged or Interrupted."""
         key = self.name_key(number)
-        start = self.store.get_start(key, MAX_RECORD_BYTES)
+        start = self.store.get_start(key, MAX_SEGMENT_RECORD_BYTES)
         if start is None:
             return None
 

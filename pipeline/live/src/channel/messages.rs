@@ -4,8 +4,6 @@
 //! publisher always belongs to the newest recorder, and "the recording" is always the oldest file
 //! of the oldest recorder.
 
-use vp_store::web::quota::Level;
-
 use crate::connection::{Closed, Publisher};
 use crate::notice::Notice;
 
@@ -56,7 +54,7 @@ pub enum Event {
         reason: String,
         was_disconnected: bool,
     },
-    /// The record of the last segment is on S3.
+    /// The last segment and the last part are on S3.
     BroadcastEnded,
 }
 
@@ -85,7 +83,7 @@ pub enum Action {
     AppendRecording,
     CountUnusableRecording,
     DeleteRecording,
-    /// Sends the last segment, after which the driver assembles the result.
+    /// Writes the last segment, after which the driver makes the recording.
     EndBroadcast,
     /// Forgets the broadcast without a last segment.
     DropBroadcast,
@@ -110,7 +108,8 @@ pub struct Backlog {
 pub struct StreamCheck {
     /// The hash of the current key, or `None` if the stream is deleted or its key is revoked.
     pub key_sha256: Option<String>,
-    pub quota_level: Level,
-    /// Why browsers may not play the video.
-    pub unplayable_reason: Option<String>,
+    /// What the owner should know about the quota or the video.
+    pub warning: Option<Notice>,
+    /// Whether the stream has got another recipe, or has gained or lost a retention.
+    pub is_reconfigured: bool,
 }

@@ -12,6 +12,7 @@ use vp_media::live::{Recording, Timeline, is_first_of_run};
 use vp_media::model::losses::Loss;
 use vp_store::web::streams::StreamPath;
 use vp_transcode::Failure;
+use vp_transcode::live::RecordingReader;
 
 use super::messages::{Action, Backlog, Candidate, Event, StreamCheck};
 use super::state::{MAX_RECORDING_BYTES, State};
@@ -28,6 +29,7 @@ pub struct Channel {
     stream: StreamPath,
     state: State,
     broadcast: Option<Broadcast>,
+    reader: RecordingReader,
     /// The oldest recorder is at the front.
     recorders: VecDeque<Recorder>,
     /// A new connection waits here while the state machine decides about it.
@@ -37,7 +39,6 @@ pub struct Channel {
 /// A complete recording that has been read into memory.
 struct RecordingFile {
     bytes: Vec<u8>,
-    recording: Recording,
     completed_at: SystemTime,
     is_first_of_run: bool,
 }
@@ -51,6 +52,7 @@ impl Channel {
             stream,
             state,
             broadcast,
+            reader: RecordingReader::default(),
             recorders: VecDeque::new(),
             new_connection: None,
         }
@@ -73,7 +75,7 @@ impl Channel {
     }
 
     /// Looks at everything once. The first error ends the pass, so the steps that protect the disk
-    /// come before those that fail without S3 or Kafka.
+    /// come before those that fail without S3.
     async fn run_pass(&mut self, admitted: Result<Admitted, TryRecvError>) -> anyhow::Result<()> {
         // This comes first, so that a publisher that reconnects at once is not taken for a second
         // one. Its error waits, because the admission would be lost otherwise.
@@ -209,7 +211,7 @@ impl Channel {
             Action::Disconnect(publisher) => publisher.disconnect(),
             Action::RemoveRecorder => {
                 if let Some(broadcast) = &mut self.broadcast {
-                    broadcast.extend(Timeline::disconnect).await?;
+                    broadcast.extend(Timeline::disconnect)?;
                 }
                 self.recorders.pop_front();
             }
@@ -219,7 +221,7 @@ impl Channel {
             Action::DeleteRecording => {
                 fs::remove_file(self.oldest_recorder()?.find_oldest_file()?)?
             }
-            Action::EndBroadcast => self.broadcast()?.end().await?,
+            Action::EndBroadcast => self.broadcast()?.end()?,
             Action::DropBroadcast => self.broadcast = None,
         }
         Ok(None)
@@ -241,16 +243,17 @@ impl Channel {
 
     async fn check_stream(&mut self) -> anyhow::Result<Event> {
         let record = self.services.streams.read(&self.stream).await?;
-        let broadcast = self.broadcast.as_ref();
+        let running = self.broadcast.as_ref().zip(record.as_ref());
         Ok(Event::StreamChecked(StreamCheck {
+            is_reconfigured: running.is_some_and(|(own, record)| !own.follows(&record.options)),
+            warning: self.broadcast.as_ref().and_then(Broadcast::find_warning),
             key_sha256: record.map(|record| record.key_sha256),
-            quota_level: broadcast.map(|broadcast| broadcast.quota.level()).unwrap_or_default(),
-            unplayable_reason: broadcast.and_then(|broadcast| broadcast.unplayable_reason.clone()),
         }))
     }
 
     async fn begin_broadcast(&mut self) -> anyhow::Result<Event> {
         let file = self.read_recording()?;
+        Recording::parse(&file.bytes).map_err(Failure::from)?;
         let Some(record) = self.services.streams.read(&self.stream).await? else {
             return Ok(Event::StreamGone);
         };
@@ -280,11 +283,16 @@ impl Channel {
             return Ok(Event::BroadcastEnded);
         }
 
+        let announced_tracks = self.oldest_recorder()?.count_announced_tracks();
+        let pieces = self.reader.read(&file.bytes, file.is_first_of_run).await?;
+        let broadcast = self.broadcast()?;
         if file.is_first_of_run {
-            broadcast.extend(Timeline::interrupt).await?;
+            broadcast.extend(Timeline::interrupt)?;
         }
-        broadcast.check_playability(&file.recording);
-        broadcast.extend(|timeline| timeline.append(file.recording, arrival)).await?;
+        for mut recording in pieces {
+            recording.expect_tracks(announced_tracks);
+            broadcast.extend(|timeline| timeline.append(recording, arrival))?;
+        }
         Ok(Event::RecordingAppended)
     }
 
@@ -296,10 +304,8 @@ impl Channel {
             return Err(Failure::from(BadVideo("Its bit rate is too high.".into())).into());
         }
 
-        let bytes = fs::read(&path)?;
         Ok(RecordingFile {
-            recording: Recording::parse(&bytes).map_err(Failure::from)?,
-            bytes,
+            bytes: fs::read(&path)?,
             completed_at: metadata.modified()?,
             is_first_of_run: is_first_of_run(&path.to_string_lossy()),
         })

@@ -2,8 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use vp_store::web::quota::Level;
-
 use super::messages::{Action, Backlog, Candidate, Event, StreamCheck};
 use crate::connection::{Closed, Publisher};
 use crate::notice::Notice;
@@ -12,6 +10,9 @@ use crate::notice::Notice;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// A publisher that returns within this time continues the broadcast.
 const RECONNECT_WINDOW: Duration = Duration::from_secs(60);
+/// The publisher of a resumed broadcast gets this much more time, because live ingest may have
+/// moved to another zone, which the load balancer's DNS name shows only after about 70 s.
+const MOVE_ALLOWANCE: Duration = Duration::from_secs(120);
 /// A first recording can take two keyframe intervals. This is below
 /// `vp_media::live::MAX_RECORDING_S`, so that the recording can still be used.
 const MAX_RECORDING_DURATION: Duration = Duration::from_secs(125);
@@ -53,7 +54,7 @@ impl State {
             has_broadcast,
             is_closing: false,
             is_stopping: false,
-            publisher_seen_at: now,
+            publisher_seen_at: if has_broadcast { now + MOVE_ALLOWANCE } else { now },
             progress_at: now,
             unusable_reason: None,
             checked_at: now,
@@ -226,6 +227,9 @@ impl State {
             vec![]
         } else if self.key_sha256.is_some() && self.key_sha256 != check.key_sha256 {
             self.close(Notice::KeyReplaced)
+        } else if check.is_reconfigured && self.has_broadcast {
+            // The publisher stays, and its next recording begins another broadcast.
+            vec![Action::EndBroadcast]
         } else if self.has_publisher() {
             self.update_standing_notice(check)
         } else {
@@ -234,12 +238,7 @@ impl State {
     }
 
     fn update_standing_notice(&mut self, check: &StreamCheck) -> Vec<Action> {
-        let notice = match (check.quota_level, &check.unplayable_reason) {
-            (Level::Full, _) => Notice::QuotaFull,
-            (Level::Low, _) => Notice::QuotaLow,
-            (Level::Fine, Some(reason)) => Notice::Unplayable(reason.clone()),
-            (Level::Fine, None) => Notice::Connected,
-        };
+        let notice = check.warning.clone().unwrap_or(Notice::Connected);
         if notice == self.standing_notice {
             return vec![];
         }

@@ -85,11 +85,7 @@ fn backlog(file_bytes: &[&[u64]]) -> Backlog {
 }
 
 fn passing_check() -> StreamCheck {
-    StreamCheck {
-        key_sha256: Some("key".to_owned()),
-        quota_level: Level::Fine,
-        unplayable_reason: None,
-    }
+    StreamCheck { key_sha256: Some("key".to_owned()), warning: None, is_reconfigured: false }
 }
 
 /// The actions that disconnect the publisher `first`, and tell both the job and the stream why.
@@ -134,11 +130,11 @@ fn a_publisher_that_returns_in_time_continues_the_broadcast() {
 }
 
 #[test]
-fn a_resumed_broadcast_waits_a_minute_although_it_knows_no_key() {
+fn a_resumed_broadcast_waits_three_minutes_although_it_knows_no_key() {
     Scenario::new(true).play([
         (5, StreamChecked(passing_check()), vec![]),
-        (60, QueueEmpty, vec![]),
-        (61, QueueEmpty, vec![EndBroadcast, Notify(Notice::Ended)]),
+        (180, QueueEmpty, vec![]),
+        (181, QueueEmpty, vec![EndBroadcast, Notify(Notice::Ended)]),
     ]);
 }
 
@@ -264,15 +260,27 @@ fn records_are_checked_five_seconds_after_the_last_complete_check() {
 
 #[test]
 fn a_quota_or_an_unplayable_codec_changes_only_the_notice() {
-    let at = |quota_level| StreamChecked(StreamCheck { quota_level, ..passing_check() });
-    let hevc = StreamCheck { unplayable_reason: Some("HEVC".to_owned()), ..passing_check() };
+    let warn = |warning| StreamChecked(StreamCheck { warning, ..passing_check() });
+    let at = |level| warn(Notice::from_quota(level, false));
+    let dropping = Notice::from_quota(Level::Dropping, true);
     Scenario::on_air().play([
         (5, at(Level::Low), vec![Notify(Notice::QuotaLow)]),
         (10, at(Level::Low), vec![]),
         (15, at(Level::Full), vec![Notify(Notice::QuotaFull)]),
         (16, FILE_COMPLETE, vec![AppendRecording]),
         (20, at(Level::Fine), vec![Notify(Notice::Connected)]),
-        (25, StreamChecked(hevc), vec![Notify(Notice::Unplayable("HEVC".to_owned()))]),
+        (25, warn(dropping), vec![Notify(Notice::OldestVideoDropped)]),
+    ]);
+}
+
+#[test]
+fn another_recipe_begins_another_broadcast_with_the_same_publisher() {
+    let changed = StreamCheck { is_reconfigured: true, ..passing_check() };
+    Scenario::on_air().play([
+        (5, StreamChecked(changed), vec![EndBroadcast]),
+        (5, BroadcastEnded, vec![]),
+        (6, STILL_CONNECTED, vec![]),
+        (6, FILE_COMPLETE, vec![BeginBroadcast]),
     ]);
 }
 

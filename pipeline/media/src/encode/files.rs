@@ -4,16 +4,12 @@ use std::fmt::Display;
 
 /// The main input of a task, such as the slice of a chunk.
 pub const INPUT: &str = "input";
-/// The audio of a live chunk, whose video is in [`INPUT`].
-pub const AUDIO_INPUT: &str = "audio";
 /// The image that is overlaid on videos and stills.
 pub const WATERMARK: &str = "watermark.png";
 /// The audio for speech-to-text: mono, 16 bits, at [`PCM_RATE`].
 pub const PCM: &str = "audio.pcm";
 /// The sample rate of [`PCM`], in Hz.
 pub const PCM_RATE: u64 = 16_000;
-/// The list of the frames that were decoded for a live chunk.
-pub const DECODED_FRAMES: &str = "decoded.txt";
 /// The list of the frames that are not transparent throughout.
 pub const VISIBLE_FRAMES: &str = "visible.txt";
 /// The checksum of the first frame of a chunk, in the `framecrc` format.

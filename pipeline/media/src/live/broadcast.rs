@@ -1,26 +1,32 @@
 //! The recipe, the source and the renditions of a broadcast, which its first recording decides.
 
+use std::collections::BTreeMap;
+
 use num_rational::Rational64;
 
-use super::grid::COMMON_RATES;
 use super::recorder::NO_VIDEO;
 use crate::error::{BadVideo, bad};
 use crate::model::edits::Edits;
 use crate::model::function::EntryPoint;
-use crate::model::live_chunk::{AUDIO_RATE, CLOCK, LiveChunk};
-use crate::model::recipe::{Codec, Kind, LiveVideo, Recipe};
-use crate::model::renditions::{Package, Renditions};
-use crate::model::source::{AudioTrack, Label, Mix, Source, Timing, VideoTrack};
+use crate::model::live_chunk::{CLOCK, LiveChunk};
+use crate::model::recipe::{Codec, Effect, Kind, LiveVideo, Recipe};
+use crate::model::renditions::Renditions;
+use crate::model::source::{Source, Timing, VideoTrack};
 use crate::model::time::to_f64;
+use crate::model::video_rendition::VideoRendition;
 use crate::plan::cost::Cost;
 
 /// The recipe of a stream that names none. No other recipe can have a space in its name.
 pub const RECIPE: &str = "live stream";
-/// The name of the MP4 output. It repackages the highest HLS rendition, so it needs no encoder.
+/// The name of the MP4 that has the archived packets.
 pub const MP4: &str = "recording.mp4";
 pub const MP4_STEM: &str = "recording";
 
-const RECIPE_YAML: &str = "{summary: Live stream, outputs: [{name: hls.m3u8, kind: hls}]}";
+const RECIPE_YAML: &str = "{summary: Live stream, outputs: \
+    [{name: hls.m3u8, kind: hls}, {name: poster.jpg, kind: poster}]}";
+const COMMON_RATES: [i64; 10] = [10, 12, 15, 20, 24, 25, 30, 48, 50, 60];
+/// An encoded rendition with more than this share of the pixels that were sent adds nothing.
+const MAX_PIXEL_SHARE: f64 = 0.8;
 /// These are divided by 1001.
 const NTSC_NUMERATORS: [i64; 3] = [24_000, 30_000, 60_000];
 /// This frame rate is assumed if the first recording has only one frame.
@@ -38,7 +44,7 @@ pub fn recipe() -> Recipe {
 /// The recipe cannot run live. The reason begins in lower case, and has no full stop.
 pub fn adapt_recipe(mut own: Recipe) -> Result<Recipe, String> {
     let refuse = |problem: &str| {
-        let allowed = "a stream takes one HLS output with H.264 and audio, rows and a transform";
+        let allowed = "a stream takes no edits, and one HLS output with H.264 and audio";
         Err(format!("the recipe {} cannot run live, because {problem}; {allowed}", own.name))
     };
     if own.edits != Edits::default() {
@@ -54,6 +60,9 @@ pub fn adapt_recipe(mut own: Recipe) -> Result<Recipe, String> {
         let name = &output.name;
         match &output.kind {
             Kind::Rows { .. } => {}
+            _ if name.starts_with(MP4_STEM) => {
+                return refuse(&format!("{name} may be the name of its recording"));
+            }
             Kind::Hls { .. } if has_ladder => return refuse(&format!("{name} is a second ladder")),
             Kind::Hls { audio: None, .. } => return refuse(&format!("{name} is muted")),
             Kind::Hls { videos, .. } if videos.iter().any(|video| video.codec != Codec::H264) => {
@@ -63,7 +72,7 @@ pub fn adapt_recipe(mut own: Recipe) -> Result<Recipe, String> {
                 return refuse(&format!("{name} has max_fps"));
             }
             Kind::Hls { .. } => has_ladder = true,
-            kind => return refuse(&format!("{name} is of the kind {}", kind.name())),
+            _ => {}
         }
     }
 
@@ -73,9 +82,24 @@ pub fn adapt_recipe(mut own: Recipe) -> Result<Recipe, String> {
             return refuse("it keeps neither video nor rows");
         }
     } else if !has_ladder {
-        own.outputs.extend(recipe().outputs);
+        own.outputs.push(recipe().outputs.swap_remove(0));
     }
     Ok(own)
+}
+
+/// Returns what a broadcast's recipe makes of the archive at its end, besides the plain copy. The
+/// functions and the effect have run already, and a camera needs no ladder.
+pub fn find_recording_recipe(own: &Recipe) -> Option<Recipe> {
+    let mut recipe = Recipe { transform: None, functions: BTreeMap::new(), ..own.clone() };
+    recipe.outputs.retain_mut(|output| match &mut output.kind {
+        Kind::Rows { .. } => false,
+        Kind::Hls { videos, .. } => {
+            videos.iter_mut().for_each(|video| video.effect = Effect::None);
+            own.live_video.is_ladder()
+        }
+        _ => true,
+    });
+    (!recipe.outputs.is_empty()).then_some(recipe)
 }
 
 /// Returns how many seconds and how many frames must follow a chunk before the functions with this
@@ -92,48 +116,84 @@ pub fn find_lookahead(
     Some((CLOCK.seconds(ticks), frames))
 }
 
-/// Estimates the CPU time of a chunk's rows, or of its encoding with any transform.
+/// Estimates the CPU time of the functions with this entry point, and of encoding a chunk's video
+/// renditions with these indexes.
 pub fn estimate_cost_s(
     source: &Source,
     renditions: &Renditions,
     chunk: &LiveChunk,
     entry_point: EntryPoint,
+    indexes: &[usize],
 ) -> f64 {
-    let mut own = match entry_point {
-        EntryPoint::Rows => Renditions::default(),
-        EntryPoint::Transform => renditions.clone(),
-    };
-    if renditions.copies_video() {
-        own.videos.clear();
-    }
-    own.functions.clone_from(&renditions.functions);
+    let videos = indexes.iter().map(|index| renditions.videos[*index].clone()).collect();
+    let mut own =
+        Renditions { videos, functions: renditions.functions.clone(), ..Renditions::default() };
     own.functions.retain(|function| function.entry_point == entry_point);
 
-    let excerpt = with_duration(source, chunk.video_s(), chunk.frame_count, chunk.rate);
+    let mut excerpt = Source { duration_s: chunk.video_s(), ..source.clone() };
+    if let Some(VideoTrack { timing, .. }) = &mut excerpt.video_track {
+        timing.duration_s = chunk.video_s();
+        timing.frames = chunk.sent.count;
+    }
     Cost::estimate(&excerpt, &own).total_s()
 }
 
-/// Plans the HLS ladder or the copy that takes its place, and adds the output [`MP4`].
+/// Plans what runs during a broadcast. The first video rendition is the archived one, which is a
+/// copy unless there is a transform or an effect. The others are disposable.
 ///
 /// # Errors
 /// The source has no video.
 pub fn plan_renditions(recipe: &Recipe, source: &Source) -> Result<Renditions, BadVideo> {
-    let mut renditions = Renditions::new(recipe, source)?;
-    match recipe.live_video {
-        LiveVideo::Ladder => {}
-        LiveVideo::None => return Ok(renditions),
-        LiveVideo::Copy => {
-            renditions.videos.truncate(1);
-            renditions.videos[0].is_copy = true;
-            renditions.videos[0].size = video_track(source)?.size;
-            renditions.packages.retain(|(_, package)| matches!(package, Package::Rows { .. }));
-        }
-    }
+    let mut recipe = recipe.clone();
+    recipe.outputs.retain(|output| matches!(output.kind, Kind::Hls { .. } | Kind::Rows { .. }));
+    let mut renditions = Renditions::new(&recipe, source)?;
 
-    let mp4 =
-        Package::Mp4 { video: Some(0), audios: vec![0], has_subtitles: false, has_chapters: false };
-    renditions.packages.push((MP4.to_owned(), mp4));
+    // An effect can hide as much as a transform does.
+    let is_unchanged = |video: &&VideoRendition| {
+        recipe.live_video == LiveVideo::Copy
+            || (recipe.transform.is_none() && video.settings.effect == Effect::None)
+    };
+    if let Some(largest) = renditions.videos.first().filter(is_unchanged) {
+        let size = video_track(source)?.size;
+        let copy = VideoRendition { is_copy: true, size, ..largest.clone() };
+        renditions.videos.insert(0, copy);
+    }
+    if recipe.live_video == LiveVideo::Copy {
+        renditions.videos.truncate(1);
+    }
     Ok(renditions)
+}
+
+/// Returns whether viewers get the video as it was sent, which browsers can play or not.
+pub fn is_served_as_sent(renditions: &Renditions, track: &VideoTrack, is_playable: bool) -> bool {
+    match &renditions.videos[..] {
+        [copy] => copy.is_copy,
+        [copy, ..] => {
+            let may_copy = copy.is_copy && !copy.settings.is_always_encoded;
+            may_copy && is_playable && !track.may_be_interlaced
+        }
+        [] => false,
+    }
+}
+
+/// Returns the index of the largest disposable rendition that viewers need. It can be beyond the
+/// last one.
+pub fn find_first_rendition(renditions: &Renditions, is_served_as_sent: bool) -> usize {
+    let count_pixels = |video: &VideoRendition| video.size.pixels() as f64;
+    let Some((copy, ladder)) = renditions.videos.split_first().filter(|_| is_served_as_sent) else {
+        return 1;
+    };
+    let max_pixels = MAX_PIXEL_SHARE * count_pixels(copy);
+    1 + ladder.iter().take_while(|video| count_pixels(video) > max_pixels).count()
+}
+
+/// Lists the video renditions that a task encodes: the archived one unless that is a copy, and the
+/// disposable ones from `first_rendition` on.
+pub fn list_encoded(renditions: &Renditions, first_rendition: Option<usize>) -> Vec<usize> {
+    let is_wanted =
+        |index: usize| index == 0 || first_rendition.is_some_and(|first| index >= first);
+    let indexes = 0..renditions.videos.len();
+    indexes.filter(|index| is_wanted(*index) && !renditions.videos[*index].is_copy).collect()
 }
 
 /// Returns the video track, which every broadcast must have.
@@ -147,8 +207,7 @@ pub fn video_track(source: &Source) -> Result<&VideoTrack, BadVideo> {
     }
 }
 
-/// Describes a broadcast that has just begun. Its frame rate is the lowest that any chunk gets. It
-/// always has exactly one audio track, which is silent while the publisher sends no audio.
+/// Describes the video of a broadcast that has just begun. No task needs its audio.
 ///
 /// # Errors
 /// The recording has no video.
@@ -168,21 +227,9 @@ pub fn describe_broadcast(first_recording: Source) -> Result<Source, BadVideo> {
         has_timestamps: true,
     };
 
-    let audio = AudioTrack {
-        stream: video.stream,
-        mix: Mix::Standard,
-        label: Label::default(),
-        codec: String::new(),
-        channels: first_recording.audio_tracks.first().map_or(2, |track| track.channels.min(2)),
-        sample_rate: AUDIO_RATE as u32,
-        start_s: 0.0,
-        end_s: 0.0,
-        has_overlapping_packets: false,
-    };
-
     Ok(Source {
         video_track: Some(video),
-        audio_tracks: vec![audio],
+        audio_tracks: Vec::new(),
         subtitles: Vec::new(),
         chapters: Vec::new(),
         duration_s: 0.0,
@@ -207,22 +254,6 @@ fn choose_nominal_rate(timing: &Timing) -> Rational64 {
     candidates.min_by(|a, b| distance(a).total_cmp(&distance(b))).unwrap_or(DEFAULT_RATE.into())
 }
 
-/// Completes a source from [`describe_broadcast`], for one chunk or for the finished broadcast.
-pub fn with_duration(
-    source: &Source,
-    duration_s: f64,
-    frames: u64,
-    highest_rate: Rational64,
-) -> Source {
-    let mut source = Source { duration_s, ..source.clone() };
-    if let Some(VideoTrack { timing, .. }) = &mut source.video_track {
-        timing.duration_s = duration_s;
-        timing.frames = frames;
-        timing.rate = timing.rate.max(highest_rate);
-    }
-    source
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -231,13 +262,14 @@ mod tests {
     fn a_recipe_that_cannot_run_live_is_refused_with_the_reason() {
         const HLS: &str = "{name: a.m3u8, kind: hls}";
         const ROWS: &str = "{name: r.jsonl, kind: rows, function: own}";
-        let cases: [(&str, Result<&str, &str>); 10] = [
+        let cases: [(&str, Result<&str, &str>); 11] = [
             (&format!("[{HLS}, {ROWS}], transform: own"), Ok("a.m3u8 r.jsonl")),
             (&format!("[{ROWS}]"), Ok("r.jsonl hls.m3u8")),
             (&format!("[{HLS}, {ROWS}], live_video: none"), Ok("r.jsonl")),
             (&format!("[{HLS}], live_video: none"), Err("neither video nor rows")),
             (&format!("[{HLS}], live_video: copy, transform: own"), Err("a transform needs")),
-            ("[{name: a.jpg, kind: poster}]", Err("a.jpg is of the kind poster")),
+            ("[{name: a.jpg, kind: poster}]", Ok("a.jpg hls.m3u8")),
+            ("[{name: recording.mp4, kind: transcode}]", Err("the name of its recording")),
             (&format!("[{HLS}, {{name: b.m3u8, kind: hls}}]"), Err("b.m3u8 is a second ladder")),
             ("[{name: a.m3u8, kind: hls, mute: true}]", Err("a.m3u8 is muted")),
             ("[{name: a.m3u8, kind: hls, video: {codec: av1}}]", Err("a.m3u8 has AV1")),

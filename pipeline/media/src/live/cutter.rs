@@ -1,133 +1,104 @@
-//! Decides where the chunks of a broadcast end. A *slot* is one frame interval at the constant
-//! frame rate of a chunk.
+//! Decides where the chunks of a broadcast end.
 
 use std::ops::Range;
 
-use num_rational::Rational64;
-
-use super::grid::FrameGrid;
+use super::recording::Packet;
 use crate::model::live_chunk::CLOCK;
 use crate::model::recipe::{Kind, LiveVideo, Recipe};
-use crate::model::time::to_f64;
 
-/// The nominal duration of a chunk. An encoded one lasts less than one and a half times this.
+/// The usual duration of a chunk that viewers or functions wait for.
 pub(super) const CHUNK_S: f64 = 2.0;
-/// The least `EXT-X-TARGETDURATION` of live playlists, which follows from `CHUNK_S`.
-pub const TARGET_DURATION_S: u32 = 3;
-/// Less video than this waits for the next recording, because each chunk costs a task.
-pub(super) const MIN_CHUNK_S: f64 = 1.4;
-/// With chunks of 8 s, a camera that is only recorded makes a quarter of the requests.
-const MIN_LONG_CHUNK_S: f64 = 6.9;
+/// HLS compares durations with the target after rounding them (RFC 8216, 4.3.3.1).
+const MAX_EXCESS_S: f64 = 0.45;
+/// Dividing video leaves no chunk that is shorter than this.
+const MIN_REMAINDER_S: f64 = 0.5;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cutting {
-    /// The video is encoded at a constant frame rate, so a chunk can begin at any frame.
-    ConstantRate,
-    /// The video is not encoded, so a chunk consists of whole GOPs.
-    Gops,
-    /// Likewise, but chunks are longer, because no function waits for them.
-    ManyGops,
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Cutting {
+    /// Less video than this waits for the next recording, because each chunk costs requests.
+    pub(super) min_s: f64,
+    /// The `EXT-X-TARGETDURATION` of the broadcast's playlists.
+    pub target_s: u32,
 }
 
 /// What one chunk covers.
 pub(super) struct Span {
     pub end_tick: i64,
-    /// The indexes of its frames in presentation order.
+    /// The indexes of its frames in decoding order.
     pub frames: Range<usize>,
-    pub rate: Rational64,
-    pub slots: u64,
-    /// So many slots precede its first frame.
-    pub empty_slots: u64,
-    /// So many frames are not shown, because they share their slot with a later one.
-    pub surplus_frames: u64,
+    /// When the next frame replaces its last one.
+    pub shown_until: i64,
+}
+
+/// A place before which all frames are also presented earlier than all later ones.
+struct Boundary {
+    index: usize,
+    tick: i64,
 }
 
 impl Cutting {
+    pub const SHORT: Self = Self { min_s: 1.4, target_s: 3 };
+    /// With these chunks, a camera that is only recorded makes a quarter of the requests.
+    pub const LONG: Self = Self { min_s: 6.9, target_s: 8 };
+
     pub fn choose(recipe: &Recipe) -> Self {
         let has_rows = recipe.outputs.iter().any(|output| matches!(output.kind, Kind::Rows { .. }));
-        match recipe.live_video {
-            LiveVideo::Ladder => Self::ConstantRate,
-            LiveVideo::Copy | LiveVideo::None if has_rows => Self::Gops,
-            LiveVideo::Copy | LiveVideo::None => Self::ManyGops,
-        }
+        if recipe.live_video == LiveVideo::Copy && !has_rows { Self::LONG } else { Self::SHORT }
     }
 
-    pub(super) fn min_chunk_s(self) -> f64 {
-        if self == Self::ManyGops { MIN_LONG_CHUNK_S } else { MIN_CHUNK_S }
-    }
+    /// Divides an interval with these frames into chunks that fit the target duration. They begin
+    /// at keyframes if possible.
+    pub(super) fn divide(self, frames: &[Packet], ticks: Range<i64>) -> Vec<Span> {
+        let max_ticks = CLOCK.ticks(f64::from(self.target_s) + MAX_EXCESS_S);
+        let margin = CLOCK.ticks(MIN_REMAINDER_S);
+        let boundaries = list_boundaries(frames);
+        let last_boundary = Boundary { index: frames.len(), tick: ticks.end };
 
-    /// Divides the frames with these ascending times into chunks, which begin at `start_tick` and
-    /// together last at least `min_duration_s`. `rate` is the broadcast's nominal frame rate.
-    pub(super) fn divide(
-        self,
-        frame_ticks: &[i64],
-        start_tick: i64,
-        rate: Rational64,
-        min_duration_s: f64,
-    ) -> Vec<Span> {
-        match self {
-            Self::ConstantRate => divide_evenly(frame_ticks, start_tick, rate, min_duration_s),
-            Self::Gops | Self::ManyGops => {
-                Vec::from_iter(keep_whole(frame_ticks, start_tick, rate, min_duration_s))
-            }
+        let mut spans = Vec::new();
+        let mut start = ticks.start;
+        let mut first_frame = 0;
+        while start < ticks.end {
+            let remaining = ticks.end - start;
+            let count = (remaining + max_ticks - 1) / max_ticks;
+            let even_end = start + remaining / count;
+
+            let allowed = start + margin..=(start + max_ticks).min(ticks.end - margin);
+            let candidates = boundaries.iter().filter(|place| allowed.contains(&place.tick));
+            let keyframe = candidates.clone().rfind(|place| frames[place.index].is_keyframe);
+            let nearest = candidates.min_by_key(|place| (place.tick - even_end).abs());
+            let chosen = keyframe.or(nearest).filter(|_| count > 1);
+            let end_tick = chosen.map_or(even_end, |place| place.tick);
+
+            let next = boundaries.iter().find(|place| place.tick >= end_tick);
+            let next = next.unwrap_or(&last_boundary);
+            spans.push(Span { end_tick, frames: first_frame..next.index, shown_until: next.tick });
+            start = end_tick;
+            first_frame = next.index;
         }
+        spans
     }
 }
 
-fn divide_evenly(
-    frame_ticks: &[i64],
-    start_tick: i64,
-    min_rate: Rational64,
-    min_duration_s: f64,
-) -> Vec<Span> {
-    let relative_ticks: Vec<i64> = frame_ticks.iter().map(|tick| tick - start_tick).collect();
-    let grid = FrameGrid::choose(&relative_ticks, min_rate);
-    let rate = to_f64(grid.rate);
-    let slot_count = grid.end().max((min_duration_s * rate).ceil() as u64);
-    if slot_count == 0 {
-        return Vec::new();
-    }
+fn list_boundaries(frames: &[Packet]) -> Vec<Boundary> {
+    let ticks: Vec<i64> = frames.iter().map(|frame| CLOCK.ticks(frame.time_s)).collect();
+    let mut sorted = ticks.clone();
+    sorted.sort_unstable();
 
-    let chunk_count = (slot_count as f64 / rate / CHUNK_S).round().max(1.0) as u64;
-    let create_span = |index| {
-        let slots = slot_count * index / chunk_count..slot_count * (index + 1) / chunk_count;
-        let count_frames_before = |end| grid.slots.partition_point(|slot| *slot < end);
-        let frames = count_frames_before(slots.start)..count_frames_before(slots.end);
-        let first_filled = grid.slots[frames.clone()].first().copied().unwrap_or(slots.end);
-        let shown_frames = grid.filled_slots().filter(|slot| slots.contains(slot)).count();
-
-        Span {
-            end_tick: start_tick + CLOCK.ticks(slots.end as f64 / rate),
-            rate: grid.rate,
-            slots: slots.end - slots.start,
-            empty_slots: first_filled - slots.start,
-            surplus_frames: (frames.len() - shown_frames) as u64,
-            frames,
+    let mut boundaries = Vec::new();
+    let mut latest = i64::MIN;
+    for (index, (tick, due_tick)) in ticks.into_iter().zip(sorted).enumerate() {
+        if latest < due_tick {
+            boundaries.push(Boundary { index, tick: due_tick });
         }
-    };
-    (0..chunk_count).map(create_span).collect()
+        latest = latest.max(tick);
+    }
+    boundaries
 }
 
-/// The last frame lasts as long as the others typically do, so the next one begins the next chunk.
-fn keep_whole(
-    frame_ticks: &[i64],
-    start_tick: i64,
-    rate: Rational64,
-    min_duration_s: f64,
-) -> Option<Span> {
+/// Returns when the last of the frames with these ascending times ends. It lasts as long as the
+/// others typically do.
+pub(super) fn find_end(frame_ticks: &[i64], nominal_ticks: i64) -> Option<i64> {
     let mut intervals: Vec<i64> = frame_ticks.windows(2).map(|pair| pair[1] - pair[0]).collect();
     intervals.sort_unstable();
-    let median_interval = intervals.get(intervals.len() / 2).copied();
-    let interval = median_interval.unwrap_or(CLOCK.ticks(1.0 / to_f64(rate)));
-
-    let video_end = frame_ticks.last().map_or(start_tick, |last| last.max(&start_tick) + interval);
-    let end_tick = video_end.max(start_tick + CLOCK.ticks(min_duration_s));
-    (end_tick > start_tick).then_some(Span {
-        end_tick,
-        frames: 0..frame_ticks.len(),
-        rate,
-        slots: frame_ticks.len() as u64,
-        empty_slots: 0,
-        surplus_frames: 0,
-    })
+    Some(frame_ticks.last()? + intervals.get(intervals.len() / 2).unwrap_or(&nominal_ticks))
 }

@@ -22,7 +22,7 @@ pub enum Protocol {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AudioMode {
     Copy,
-    /// It becomes AAC, because MP4 cannot hold its codec.
+    /// It becomes AAC, which is the only codec that all players accept.
     Encode,
 }
 
@@ -41,9 +41,17 @@ pub fn build_recorder_arguments(
             args!["-analyzeduration", probe_us, "-scan_all_pmts", 0, "-f", "mpegts"]
         }
     };
+    // These too are only counted. MPEG-TS announces its tracks, some of which MP4 cannot hold.
+    let second_tracks = match protocol {
+        Protocol::Rtmp => args!["-map", "0:v:1?", "-map", "0:a:1?"],
+        Protocol::Srt => Vec::new(),
+    };
     let audio_encoder = match audio_mode {
         AudioMode::Copy => Vec::new(),
-        AudioMode::Encode => args!["-af", "aresample=48000:async=1", "-c:a", "aac"],
+        AudioMode::Encode => {
+            let filters = "aresample=48000:async=1,aformat=channel_layouts=mono|stereo";
+            args!["-af", filters, "-c:a", "aac", "-aac_coder", "fast"]
+        }
     };
     let mp4_options = [
         "movflags=+delay_moov+frag_discont+default_base_moof+skip_trailer",
@@ -63,8 +71,9 @@ pub fn build_recorder_arguments(
         args!["-dts_delta_threshold", 3600],
         demuxer,
         args!["-i", "pipe:0", "-map", "0:v:0", "-map", "0:a:0?"],
-        // Second tracks, and frames before the first keyframe, are copied only to be counted.
-        args!["-map", "0:v:1?", "-map", "0:a:1?", "-c", "copy", "-copyinkf"],
+        // Frames before the first keyframe are copied only to be counted.
+        args!["-c", "copy", "-copyinkf"],
+        second_tracks,
         audio_encoder,
         args!["-max_interleave_delta", "3M", "-f", "segment", "-segment_time", "0.9"],
         args!["-segment_format_options", mp4_options.join(":"), format!("{run:09}-%09d.mp4")],

@@ -1,18 +1,22 @@
 use serde_json::json;
 
-use super::audio_format::AudioFormat;
 use super::cutter::Cutting;
 use super::recording::{Packet, Recording};
-use super::timeline::{Arrival, Timeline};
-use crate::container::InMemory;
-use crate::container::mp4::{Movie, wrap, write};
+use super::timeline::{Arrival, PackedChunk, Timeline};
+use crate::container::mp4::{AacFormat, VISUAL_FIELDS_BYTES, wrap, write};
 use crate::model::colours::{Colours, Matrix, Transfer};
 use crate::model::live_chunk::{CLOCK, LiveChunk};
 use crate::model::losses::{Loss, Losses};
 use crate::model::source::Size;
+use crate::package::report::Report;
+
+/// A packet of audio lasts 32 ms, so a GOP of 2.048 s has 64 of them, and 50 frames.
+const PACKET_S: f64 = 0.032;
+const GOP_S: f64 = 64.0 * PACKET_S;
+const SENT_BYTE: u8 = 0xaa;
 
 /// The timeline has 25 frames per second.
-fn new_timeline(last: Option<&LiveChunk>) -> Timeline {
+fn new_timeline(last: Option<&PackedChunk>) -> Timeline {
     let colours = Colours {
         is_rgb: false,
         is_full_range: false,
@@ -30,7 +34,13 @@ fn new_timeline(last: Option<&LiveChunk>) -> Timeline {
             "start_s": 0, "duration_s": 0, "last_frame_s": 0, "longest_frame_s": 0,
         },
     });
-    Timeline::new(&serde_json::from_value(video_track).unwrap(), Cutting::ConstantRate, last)
+    let tracks = last.iter().flat_map(|last| last.video.iter().chain(&last.audio));
+    let report = Report {
+        encoded: tracks.map(|track| track.encoded.clone()).collect(),
+        ..Report::default()
+    };
+    let last = last.map(|last| (&last.chunk, &report));
+    Timeline::new(&serde_json::from_value(video_track).unwrap(), Cutting::SHORT, last)
 }
 
 fn make_packets(start_s: f64, count: u32, duration_s: f64) -> Vec<Packet> {
@@ -38,24 +48,48 @@ fn make_packets(start_s: f64, count: u32, duration_s: f64) -> Vec<Packet> {
         time_s: start_s + duration_s * f64::from(number) / f64::from(count),
         is_keyframe: number == 0,
         is_recovery_point: false,
-        data: [0].into(),
+        data: [SENT_BYTE].into(),
     };
     (0..count).map(packet).collect()
 }
 
-/// Makes 50 frames and 2 s of audio, whose timestamps span `duration_s`.
+/// Describes a codec whose frames are not inspected.
+fn describe_video(width: u8) -> Vec<u8> {
+    let mut fields = [0; VISUAL_FIELDS_BYTES];
+    fields[25] = width;
+    write::encode_description(&wrap(b"vp09", &[&fields]))
+}
+
+fn describe_audio(frequency_index: u8) -> Option<(AacFormat, Vec<u8>)> {
+    let config = [0x10 | frequency_index >> 1, frequency_index << 7 | 0x10];
+    let esds =
+        [b"\0\0\0\0\x03\x19\0\x01\0\x04\x11\x40\x15", &[0; 11][..], &[5, 2], &config, &[6, 1, 2]];
+    let entry = wrap(b"mp4a", &[&[0; 28], &wrap(b"esds", &esds)]);
+    let description = write::encode_description(&entry);
+    Some((AacFormat::read(&description).unwrap(), description))
+}
+
+/// Makes 50 frames and 64 packets of audio, whose timestamps span `duration_s`.
 fn make_gop(start_s: f64, duration_s: f64) -> Recording {
     Recording {
+        description: describe_video(16),
         frames: make_packets(start_s, 50, duration_s),
-        audio: make_packets(start_s, 100, duration_s),
-        audio_format: AudioFormat {
-            description: write::encode_description(&wrap(b"Opus", &[])),
-            codec: Vec::new(),
-            sample_rate: 48_000,
-            packet_samples: 960,
-        },
+        audio: make_packets(start_s, 64, duration_s),
+        audio_format: describe_audio(5),
         ..Recording::default()
     }
+}
+
+/// Counts the packets of audio that the publisher has sent, and those of silence.
+fn count_audio(chunks: &[PackedChunk]) -> (usize, usize) {
+    let tracks = chunks.iter().flat_map(|packed| &packed.audio);
+    let samples = tracks.flat_map(|track| track.encoded.segments[0].samples());
+    let (sent, silent): (Vec<_>, Vec<_>) = samples.partition(|sample| sample.size == 1);
+    (sent.len(), silent.len())
+}
+
+fn count_frames(chunks: &[PackedChunk]) -> u64 {
+    chunks.iter().map(|packed| packed.chunk.sent.count).sum()
 }
 
 /// The publisher has connected at the time 0.
@@ -64,7 +98,7 @@ fn arrive_at(completed_unix_s: f64) -> Arrival {
 }
 
 fn take_last_chunk(mut timeline: Timeline) -> LiveChunk {
-    timeline.end().pop().unwrap().chunks.remove(0)
+    timeline.end().pop().unwrap().chunk
 }
 
 fn make_losses(amounts: &[(Loss, u64)]) -> Losses {
@@ -78,23 +112,25 @@ fn make_losses(amounts: &[(Loss, u64)]) -> Losses {
 #[test]
 fn what_is_late_is_kept_and_what_is_far_ahead_is_counted() {
     use Loss::{FramesAheadOfTime, TimestampJumps};
-    // Each case says when four GOPs begin by the publisher's clock and when they arrive, followed
+    // Each case says which four GOPs the publisher's clock shows and when they arrive, followed
     // by the frames and the losses of the result.
     let cases: [(_, _, _, _, &[_]); 6] = [
-        ("real time", [0, 2, 4, 6], [2, 4, 6, 8], 200, &[]),
-        ("a stall", [0, 2, 4, 6], [2, 9, 9, 9], 200, &[]),
-        ("a pause", [0, 2, 9, 11], [2, 9, 11, 13], 325, &[]),
-        ("all at once", [0, 2, 4, 6], [0, 0, 0, 0], 150, &[(FramesAheadOfTime, 50)]),
-        ("a relay's opening burst", [0, 2, 4, 6], [0, 0, 1, 3], 200, &[]),
-        ("a jump", [0, 2, 600, 602], [2, 4, 6, 8], 200, &[(TimestampJumps, 1)]),
+        ("real time", [0, 1, 2, 3], [2, 4, 6, 8], 200, &[]),
+        ("a stall", [0, 1, 2, 3], [2, 9, 9, 9], 200, &[]),
+        ("a pause", [0, 1, 4, 5], [2, 9, 11, 13], 200, &[]),
+        ("all at once", [0, 1, 2, 3], [0, 0, 0, 0], 150, &[(FramesAheadOfTime, 50)]),
+        ("a relay's opening burst", [0, 1, 2, 3], [0, 0, 1, 3], 200, &[]),
+        ("a jump", [0, 1, 300, 301], [2, 4, 6, 8], 200, &[(TimestampJumps, 1)]),
     ];
-    for (name, starts_s, arrivals_s, frames, lost) in cases {
+    for (name, starts, arrivals_s, frames, lost) in cases {
         let mut timeline = new_timeline(None);
-        for (start_s, arrival_s) in starts_s.into_iter().zip(arrivals_s) {
-            timeline.append(make_gop(f64::from(start_s), 2.0), arrive_at(arrival_s.into()));
+        let mut chunks = Vec::new();
+        for (start, arrival_s) in starts.into_iter().zip(arrivals_s) {
+            let gop = make_gop(GOP_S * f64::from(start), GOP_S);
+            chunks.extend(timeline.append(gop, arrive_at(arrival_s.into())));
         }
-        let totals = take_last_chunk(timeline).totals;
-        assert_eq!((totals.frames, totals.losses), (frames, make_losses(lost)), "{name}");
+        let losses = take_last_chunk(timeline).totals.losses;
+        assert_eq!((count_frames(&chunks), losses), (frames, make_losses(lost)), "{name}");
     }
 }
 
@@ -102,10 +138,10 @@ fn what_is_late_is_kept_and_what_is_far_ahead_is_counted() {
 fn a_reconnect_gains_no_lead_and_a_restart_keeps_the_counts() {
     let mut timeline = new_timeline(None);
     for _ in 0..5 {
-        timeline.append(make_gop(0.0, 2.0), arrive_at(0.1));
+        timeline.append(make_gop(0.0, GOP_S), arrive_at(0.1));
         timeline.disconnect();
     }
-    let restarted = new_timeline(Some(&take_last_chunk(timeline)));
+    let restarted = new_timeline(timeline.end().last());
     let lost = [
         (Loss::FramesAheadOfTime, 100),
         (Loss::EndsAheadOfTime, 5),
@@ -122,26 +158,25 @@ fn each_takeover_is_reported_once_even_before_the_first_chunk() {
         let mut timeline = new_timeline(last.as_ref());
         timeline.note_takeover();
 
-        let chunk = take_last_chunk(timeline);
-        assert_eq!(chunk.totals.losses, make_losses(&[(Loss::IngestFailures, takeovers)]));
-        last = Some(chunk);
+        last = timeline.end().pop();
+        let losses = &last.as_ref().unwrap().chunk.totals.losses;
+        assert_eq!(*losses, make_losses(&[(Loss::IngestFailures, takeovers)]));
     }
 }
 
 #[test]
 fn what_a_recording_cannot_contribute_is_counted() {
     type Change = fn(&mut Recording);
-    let cases: [(Change, _); 7] = [
+    let cases: [(Change, _); 6] = [
         (|gop| gop.frames[49].time_s = 600.0, (Loss::TimestampJumps, 1)),
         (|gop| gop.frames.rotate_right(3), (Loss::FramesWithoutKeyframe, 3)),
         (|gop| gop.frames[1].time_s = -0.04, (Loss::FramesWithoutKeyframe, 1)),
-        (|gop| gop.frames = make_packets(0.0, 240, 2.0), (Loss::FramesAboveMaxRate, 117)),
-        (|gop| gop.audio[50].time_s = 0.5, (Loss::MisplacedAudioMs, 20)),
-        (|gop| gop.audio = make_packets(0.0, 92, 2.0), (Loss::MistimedAudioMs, 1960)),
-        (|gop| gop.has_extra_tracks = true, (Loss::ExtraTrackMs, 1960)),
+        (|gop| gop.audio[50].time_s = 0.5, (Loss::MisplacedAudioMs, 32)),
+        (|gop| gop.audio = make_packets(0.0, 59, GOP_S), (Loss::MistimedAudioMs, 2007)),
+        (|gop| gop.expect_tracks(3), (Loss::ExtraTrackMs, 2007)),
     ];
     for (change, lost) in cases {
-        let mut recording = make_gop(0.0, 2.0);
+        let mut recording = make_gop(0.0, GOP_S);
         change(&mut recording);
         let mut timeline = new_timeline(None);
         timeline.append(recording, arrive_at(2.0));
@@ -149,34 +184,77 @@ fn what_a_recording_cannot_contribute_is_counted() {
     }
 }
 
+/// Sends GOPs of this duration in real time, each after `change`, and ends the broadcast.
+fn send_gops(
+    count: u32,
+    duration_s: f64,
+    change: impl Fn(u32, &mut Recording),
+) -> Vec<PackedChunk> {
+    let mut timeline = new_timeline(None);
+    let mut chunks = Vec::new();
+    for number in 0..count {
+        let start_s = f64::from(number) * duration_s;
+        let mut gop = make_gop(start_s, duration_s);
+        change(number, &mut gop);
+        chunks.extend(timeline.append(gop, arrive_at(start_s + duration_s)));
+    }
+    chunks.extend(timeline.end());
+    assert_eq!(chunks.last().unwrap().chunk.totals.losses, Losses::default());
+    chunks
+}
+
 #[test]
 fn the_video_follows_audio_whose_timestamps_drift() {
-    for duration_s in [1.996, 2.004] {
-        let mut timeline = new_timeline(None);
-        for number in 0..100 {
-            let start_s = f64::from(number) * duration_s;
-            let arrival = arrive_at(start_s + 2.0);
-            let batch = timeline.append(make_gop(start_s, duration_s), arrival).unwrap();
-            let audio = &batch.input[batch.chunks[0].video_bytes as usize..];
-            let audio = Movie::read(&mut InMemory(audio)).unwrap();
-            assert!(audio.tracks[0].samples.iter().all(|packet| packet.duration == 960));
-        }
-        let totals = take_last_chunk(timeline).totals;
-        assert_eq!((totals.frames, totals.losses), (5000, Losses::default()));
+    for duration_s in [GOP_S - 0.004, GOP_S + 0.004] {
+        let chunks = send_gops(100, duration_s, |_, _| ());
+        assert_eq!((count_frames(&chunks), count_audio(&chunks)), (5000, (6400, 0)));
     }
 }
 
 #[test]
-fn audio_that_is_stamped_in_bursts_is_complete() {
-    let mut timeline = new_timeline(None);
-    for start_s in [0.0, 2.0, 4.0] {
-        let mut recording = make_gop(start_s, 2.0);
-        for (index, packet) in (0_u32..).zip(&mut recording.audio) {
-            packet.time_s -= 0.019 * f64::from(index % 5);
-        }
-        timeline.append(recording, arrive_at(start_s + 2.0));
+fn silence_replaces_missing_audio_packets_but_jitter_and_bursts_leave_no_gap() {
+    type Change = fn(&mut Vec<Packet>);
+    let send_in_bursts: Change = |audio| {
+        (0_u32..)
+            .zip(audio)
+            .for_each(|(index, packet)| packet.time_s += 0.025 * f64::from(3 - index % 4));
+    };
+    let cases: [(_, Change, _); 5] = [
+        ("one in each GOP", |audio| drop(audio.remove(30)), 7),
+        ("the first of each GOP", |audio| drop(audio.remove(0)), 7),
+        ("all", Vec::clear, 7 * 64),
+        ("jitter", |audio| audio.iter_mut().step_by(3).for_each(|late| late.time_s += 0.02), 0),
+        ("bursts", send_in_bursts, 0),
+    ];
+    for (name, change, missing) in cases {
+        let chunks = send_gops(10, GOP_S, |number, gop| {
+            if (1..8).contains(&number) {
+                change(&mut gop.audio);
+            }
+        });
+        assert_eq!(count_audio(&chunks), (10 * 64 - missing, missing), "{name}");
     }
-    assert_eq!(take_last_chunk(timeline).totals.losses, Losses::default());
+}
+
+#[test]
+fn only_another_shape_or_audio_format_is_another_format_also_after_a_restart() {
+    let chunks = send_gops(5, GOP_S, |number, gop| match number {
+        0 => gop.audio.clear(),
+        2.. => gop.description = describe_video(32),
+        _ => {}
+    });
+    let formats: Vec<_> = chunks.iter().map(|packed| packed.chunk.format).collect();
+    assert_eq!(formats, [0, 0, 1, 1, 1, 1]);
+
+    for (frequency_index, format) in [(5, 1), (3, 2)] {
+        let mut timeline = new_timeline(Some(&chunks[4]));
+        let gop = Recording {
+            description: describe_video(32),
+            audio_format: describe_audio(frequency_index),
+            ..make_gop(0.0, GOP_S)
+        };
+        assert_eq!(timeline.append(gop, arrive_at(2.0))[0].chunk.format, format);
+    }
 }
 
 #[test]
@@ -187,7 +265,8 @@ fn a_relay_that_was_away_may_begin_with_a_burst_again_and_chunks_know_the_time()
         for (start_s, connected_s) in [(0.0, 0.0), (2.0, 0.0), (4.0, 1.0), (6.0, 3.0), (8.0, 5.0)] {
             let completed_unix_s = connected_unix_s + connected_s;
             let arrival = Arrival { connected_unix_s, completed_unix_s };
-            chunks.extend(timeline.append(make_gop(start_s, 2.0), arrival).unwrap().chunks);
+            let gop = Recording { audio: Vec::new(), ..make_gop(start_s, 2.0) };
+            chunks.extend(timeline.append(gop, arrival).into_iter().map(|packed| packed.chunk));
         }
         timeline.disconnect();
     }
@@ -201,73 +280,52 @@ fn a_relay_that_was_away_may_begin_with_a_burst_again_and_chunks_know_the_time()
 
     let last = chunks.last().unwrap();
     assert_eq!((last.start_s(), date_ends(last)), (28.0, [143_040, 145_000]));
-    assert_eq!(last.totals.frames, 750);
     assert_eq!(last.totals.losses, make_losses(&[(Loss::Reconnects, 2)]));
 }
 
 #[test]
-fn missing_audio_packets_leave_the_video_alone_but_jitter_leaves_no_gap() {
-    type Change = fn(&mut Vec<Packet>);
-    let cases: [(_, Change, _); 3] = [
-        ("one a second", |audio| audio.retain(|packet| packet.time_s % 1.0 < 0.97), true),
-        ("the first of each recording", |audio| drop(audio.remove(0)), true),
-        ("jitter", |audio| audio.iter_mut().step_by(3).for_each(|late| late.time_s += 0.02), false),
-    ];
-    for (name, change, has_gaps) in cases {
-        let mut timeline = new_timeline(None);
-        let mut has_long_packet = false;
-        for number in 0..8 {
-            let start_s = f64::from(2 * number);
-            let mut recording = make_gop(start_s, 2.0);
-            change(&mut recording.audio);
+fn a_gop_of_a_minute_fits_the_target_duration_and_its_frames_keep_their_times() {
+    for frame_count in [1500, 20, 6] {
+        let frames = make_packets(0.0, frame_count, 60.0);
+        let expected: Vec<_> = frames.iter().map(|frame| CLOCK.ticks(frame.time_s)).collect();
+        let recording =
+            Recording { frames, description: describe_video(16), ..Recording::default() };
+        let chunks = new_timeline(None).append(recording, arrive_at(60.0));
 
-            let batch = timeline.append(recording, arrive_at(start_s + 2.0)).unwrap();
-            let audio = &batch.input[batch.chunks[0].video_bytes as usize..];
-            let audio = Movie::read(&mut InMemory(audio)).unwrap();
-            has_long_packet |= audio.tracks[0].samples.iter().any(|packet| packet.duration > 960);
-        }
-        assert_eq!(
-            (take_last_chunk(timeline).totals.frames, has_long_packet),
-            (400, has_gaps),
-            "{name}"
+        let tracks = chunks.iter().flat_map(|packed| &packed.video);
+        let samples: Vec<_> =
+            tracks.flat_map(|track| track.encoded.segments[0].samples()).collect();
+        assert_eq!(samples.iter().map(|sample| sample.pts()).collect::<Vec<_>>(), expected);
+        assert!(
+            samples.windows(2).all(|pair| pair[0].dts + i64::from(pair[0].duration) == pair[1].dts)
         );
+
+        for PackedChunk { chunk, .. } in &chunks {
+            assert!(chunk.video_s().round() <= 3.0, "{chunk:?}");
+            assert_eq!(chunk.is_dependent, chunk.number > 0);
+            assert!(chunk.first_input == 0 || chunk.sent.count == 0, "{chunk:?}");
+        }
     }
 }
 
 #[test]
-fn sparse_frames_keep_their_own_times_with_a_keyframe_each_minute() {
-    let mut timeline = new_timeline(None);
-    let recording = Recording { frames: make_packets(0.0, 20, 60.0), ..Recording::default() };
-    let chunks = timeline.append(recording, arrive_at(60.0)).unwrap().chunks;
-
-    assert_eq!(chunks.last().unwrap().totals.losses, Losses::default());
-    let with_frames = chunks.iter().filter(|chunk| chunk.sent.count > 0);
-    let times_s = with_frames.map(|chunk| CLOCK.seconds(chunk.sent.ticks.start));
-    assert!(times_s.eq((0..20).map(|number| f64::from(3 * number))));
-    assert!(chunks[1..].iter().all(|chunk| !chunk.sent.shown_ticks().is_empty()));
-}
-
-#[test]
 fn an_hour_on_the_thirtieth_day_is_like_one_on_the_second() {
-    const GOP_S: f64 = 2.0;
-    let mut last: Option<LiveChunk> = None;
-    let mut input_bytes = Vec::new();
+    let mut last: Option<PackedChunk> = None;
     for day in [2, 30] {
         let mut timeline = new_timeline(last.as_ref());
         timeline.skip_to(day * 24 * 1800);
         let start_s = timeline.duration_s();
 
-        let mut largest_bytes = 0;
+        let mut chunks = Vec::new();
         for number in 0..1800 {
             let time_s = GOP_S * f64::from(number);
-            let gop = make_gop(start_s + time_s, GOP_S);
-            let mut batch = timeline.append(gop, arrive_at(time_s + GOP_S)).unwrap();
-            largest_bytes = largest_bytes.max(batch.input.len());
-            last = batch.chunks.pop();
+            chunks.extend(
+                timeline.append(make_gop(start_s + time_s, GOP_S), arrive_at(time_s + GOP_S)),
+            );
         }
-        assert_eq!(timeline.duration_s() - start_s, 3600.0);
-        input_bytes.push(largest_bytes);
+        assert!((timeline.duration_s() - start_s - 1800.0 * GOP_S).abs() < 0.001);
+        assert_eq!(count_audio(&chunks), (1800 * 64, 0));
+        last = chunks.pop();
     }
-    assert_eq!(input_bytes[0], input_bytes[1]);
-    assert_eq!(last.unwrap().totals.losses, make_losses(&[(Loss::IngestFailures, 1)]));
+    assert_eq!(last.unwrap().chunk.totals.losses, make_losses(&[(Loss::IngestFailures, 1)]));
 }

@@ -99,7 +99,7 @@ impl AppliedFunction {
         });
         let called = match self.entry_point {
             EntryPoint::Rows => first_free_tick.max(sent.ticks.start)..sent.ticks.end,
-            EntryPoint::Transform => sent.shown_ticks(),
+            EntryPoint::Transform => sent.ticks.clone(),
         };
 
         let Interface { frames_before, frames_after, .. } = self.function.interface;

@@ -13,6 +13,7 @@ pub enum Loss {
     /// The publisher sent these faster than real time.
     FramesAheadOfTime,
     FramesWithoutKeyframe,
+    /// Only archives of format version 0 have this.
     FramesAboveMaxRate,
     /// This audio overlapped other audio, or was too far from its video.
     MisplacedAudioMs,
@@ -88,10 +89,9 @@ impl Loss {
             }
             Self::UndecodedFrames => format!("{frames} could not be decoded."),
             Self::DamagedSegments => format!("Damaged packets were skipped in {segments}."),
-            Self::EmptySegments => format!(
-                "The video or audio of {segments} was lost or could not be decoded, \
-                 and is left empty."
-            ),
+            Self::EmptySegments => {
+                format!("The video of {segments} was lost or could not be decoded, and is black.")
+            }
         }
     }
 }
@@ -109,10 +109,6 @@ impl Losses {
         if amount > 0 {
             *self.amounts.entry(loss).or_default() += amount;
         }
-    }
-
-    pub fn contains(&self, loss: Loss) -> bool {
-        self.amounts.contains_key(&loss)
     }
 
     /// Adds the amounts of `later`, whose reason for a disconnection replaces an earlier one.

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use crate::model::aac;
 use crate::model::function::Window;
 use crate::model::limits::Limits;
-use crate::model::live_chunk::LiveChunk;
 use crate::model::recipe::Recipe;
 use crate::model::source::{AudioTrack, Source, Stream};
 use crate::model::time::Timestamp;
@@ -43,11 +42,11 @@ pub enum Work {
     Measure { chunk: AudioChunk, pass: usize },
     /// Combines the measurements of a pass into one gain for each audio track.
     Gain { pass: usize },
-    /// Encodes one segment of a broadcast. `sha256` is the hash of the chunk's input.
-    Live { chunk: LiveChunk, sha256: String },
+    /// Encodes the transform and the disposable renditions of the segment with this number.
+    Live { number: u64 },
     /// Calls the `rows` of all functions for the segment of a broadcast with this number.
     LiveRows { number: u64 },
-    /// Moves the next segments of a broadcast into its archive.
+    /// Writes the next part of a broadcast's archive.
     Pack,
     /// Encodes everything with one ffmpeg, which reads the file from start to end.
     Unchunked,
@@ -240,17 +239,13 @@ impl RenditionId {
         }
     }
 
-    /// Returns the name under which the initialization segment is stored. Only copied video has
-    /// another [format](LiveChunk::format) than 0.
-    pub(crate) fn initialization_artifact(self, format: u64) -> String {
-        match self {
-            Self::Video(_) if format > 0 => format!("{}.{format}.mp4", self.name()),
-            _ => format!("{}.mp4", self.name()),
-        }
+    /// Returns the name under which the initialization segment is stored.
+    pub fn initialization_artifact(self) -> String {
+        format!("{}.mp4", self.name())
     }
 
     /// Returns the name under which `task` stores the media segment with this number.
-    pub(crate) fn segment_artifact(self, task: &str, number: u64) -> String {
+    pub fn segment_artifact(self, task: &str, number: u64) -> String {
         format!("{task}-{}-{number}.m4s", self.name())
     }
 }

@@ -2,168 +2,171 @@
 
 use std::ops::Range;
 
-use crate::container::mp4::{Sample, is_same_video_format, write};
+use crate::container::mp4::{AacFormat, Sample, can_follow, sample_entry};
 use crate::model::aac::AAC_FRAME;
-use crate::model::live_chunk::{AUDIO_RATE, CLOCK, LiveChunk};
-use crate::model::renditions::Renditions;
-use crate::model::source::Source;
+use crate::model::live_chunk::{CLOCK, LiveChunk};
 use crate::model::task::RenditionId;
+use crate::model::time::TimeBase;
 use crate::package::file::File;
+use crate::package::live::describe_track;
 use crate::package::progressive::ProgressiveMp4;
 use crate::package::report::{EncodedRendition, Report, Segment};
-use crate::package::tracks::{SegmentedTrack, create_track};
+use crate::package::tracks::SegmentedTrack;
 
 const VIDEO: RenditionId = RenditionId::Video(0);
 const AUDIO: RenditionId = RenditionId::Audio(0);
+/// The audio of a chunk can lag behind its video, so this many later chunks are searched for it.
+const AUDIO_LOOKAHEAD: usize = 4;
 
-/// Some segments of one broadcast.
+/// The chunks of one broadcast that are at hand, each with the report of its tracks.
 pub struct Excerpt<'a> {
-    pub source: &'a Source,
-    pub renditions: &'a Renditions,
-    /// The chunks to show, each with the report of its encoding.
     pub chunks: Vec<(&'a LiveChunk, &'a Report)>,
-    /// The audio of a chunk ends early, so these also include the report after the last chunk.
-    pub audio_reports: Vec<&'a Report>,
+    /// The indexes of those to show. The first must not depend on an earlier one.
+    pub shown: Range<usize>,
 }
 
-/// The MP4 files of some excerpts. Each change of format begins another.
-#[derive(Default)]
-pub struct Recordings {
-    pub files: Vec<File>,
+/// An MP4 that joins some chunks.
+pub struct Recording {
+    pub file: File,
     pub frames: u64,
     pub duration_s: f64,
+    pub has_audio: bool,
+}
+
+/// What decides whether video can share a file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Joining {
+    /// A player may trust the file's header, so each format needs a file of its own.
+    ForPlayers,
+    /// ffmpeg also follows a change of size.
+    ForFfmpeg,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Format<'a> {
+    video: Option<&'a [u8]>,
+    has_parameter_sets: bool,
+    audio: Option<(AacFormat, &'a [u8])>,
 }
 
 /// Consecutive chunks of one excerpt that have the same format.
 struct Stretch<'a> {
     excerpt: &'a Excerpt<'a>,
+    chunks: Range<usize>,
     ticks: Range<i64>,
-    description: &'a [u8],
-    video: Vec<&'a Segment>,
+    format: Format<'a>,
 }
 
-/// Encodes the initialization segment of an archived rendition.
-pub fn encode_init_segment(
-    source: &Source,
-    renditions: &Renditions,
-    encoded: &EncodedRendition,
-) -> Vec<u8> {
-    let track = create_track(source, renditions, encoded.rendition, &encoded.description);
-    track.map(|track| write::encode_init_segment(&track)).unwrap_or_default()
-}
-
-/// Returns whether a report has one segment of the chunk's duration for each rendition.
-pub fn fills_chunk(report: &Report, renditions: &Renditions, chunk: &LiveChunk) -> bool {
-    let find_segment = |rendition| match &find_rendition(report, rendition)?.segments[..] {
-        [segment] => Some(segment),
-        _ => None,
-    };
-    let has_audio = find_segment(AUDIO)
-        .is_some_and(|audio| audio.dts + audio.duration() == chunk.audio_frames.end * AAC_FRAME);
-    let has_video = |index| {
-        let video = find_segment(RenditionId::Video(index));
-        video.is_some_and(|video| video.duration() == chunk.ticks.end - chunk.ticks.start)
-    };
-
-    // Copied video has no segment where it has no frames.
-    let needs_video = !chunk.is_end_marker() && !renditions.copies_video();
-    has_audio && (!needs_video || (0..renditions.videos.len()).all(has_video))
-}
-
-/// Returns whether the segments of both reports can share their initialization segments.
-pub fn have_same_format(one: &Report, other: &Report) -> bool {
-    one.encoded.iter().all(|encoded| {
-        let counterpart = find_rendition(other, encoded.rendition);
-        let is_same = |other: &[u8]| is_same_video_format(&encoded.description, other);
-        encoded.rendition == AUDIO || counterpart.is_none_or(|other| is_same(&other.description))
-    })
-}
-
-/// Joins the largest rendition and the audio, into `STEM.mp4`, `STEM-2.mp4` and so on.
-pub fn lay_out(stem: &str, excerpts: &[Excerpt<'_>]) -> Recordings {
-    let stretches: Vec<Stretch> = excerpts.iter().flat_map(list_stretches).collect();
-    let mut recordings = Recordings::default();
-    for group in stretches.chunk_by(can_share_file) {
-        let name = match recordings.files.len() {
-            0 => format!("{stem}.mp4"),
-            earlier => format!("{stem}-{}.mp4", earlier + 1),
-        };
-        recordings.add_file(&name, group);
+impl<'a> Format<'a> {
+    fn from_chunk(chunk: &LiveChunk, report: &'a Report) -> Self {
+        let describe = |rendition| Some(&*report.find_rendition(rendition)?.description);
+        Self {
+            video: describe(VIDEO),
+            has_parameter_sets: chunk.has_parameter_sets,
+            audio: describe(AUDIO).and_then(|bytes| Some((AacFormat::read(bytes)?, bytes))),
+        }
     }
-    recordings
+
+    /// Returns the format of a file that has both, or `None` if they cannot share one.
+    fn join(self, next: Self, joining: Joining) -> Option<Self> {
+        let find_codec = |description| sample_entry(description).map(|(kind, _)| kind);
+        let fits_video = self.video.zip(next.video).is_none_or(|(own, other)| {
+            let is_decodable = next.has_parameter_sets && find_codec(own) == find_codec(other);
+            can_follow(own, other, next.has_parameter_sets)
+                || (joining == Joining::ForFfmpeg && is_decodable)
+        });
+        let fits_audio = self.audio.zip(next.audio).is_none_or(|(own, other)| own.0 == other.0);
+
+        let audio = self.audio.or(next.audio);
+        let joined = Self { audio, ..if self.video.is_some() { self } else { next } };
+        (fits_video && fits_audio).then_some(joined)
+    }
 }
 
-fn can_share_file(one: &Stretch<'_>, next: &Stretch<'_>) -> bool {
-    let count_channels = |stretch: &Stretch<'_>| {
-        stretch.excerpt.source.audio_tracks.first().map(|track| track.channels)
+/// Joins the excerpts into `STEM.mp4`, `STEM-2.mp4` and so on.
+pub fn lay_out(stem: &str, excerpts: &[Excerpt<'_>], joining: Joining) -> Vec<Recording> {
+    let mut groups: Vec<(Format, Vec<Stretch>)> = Vec::new();
+    for stretch in excerpts.iter().flat_map(list_stretches) {
+        if let Some((format, stretches)) = groups.last_mut()
+            && let Some(joined) = format.join(stretch.format, joining)
+        {
+            *format = joined;
+            stretches.push(stretch);
+        } else {
+            groups.push((stretch.format, vec![stretch]));
+        }
+    }
+
+    let write = |(index, (format, stretches)): (usize, &(Format, Vec<Stretch>))| match index {
+        0 => join_stretches(&format!("{stem}.mp4"), *format, stretches),
+        _ => join_stretches(&format!("{stem}-{}.mp4", index + 1), *format, stretches),
     };
-    is_same_video_format(one.description, next.description)
-        && count_channels(one) == count_channels(next)
-}
-
-fn find_rendition(report: &Report, rendition: RenditionId) -> Option<&EncodedRendition> {
-    report.encoded.iter().find(|encoded| encoded.rendition == rendition)
+    groups.iter().enumerate().map(write).collect()
 }
 
 fn list_stretches<'a>(excerpt: &'a Excerpt<'a>) -> Vec<Stretch<'a>> {
     let mut stretches: Vec<Stretch> = Vec::new();
-    for (chunk, report) in &excerpt.chunks {
-        // A chunk of copied video has no segment if its input is lost, so the frame before stays.
-        let video = find_rendition(report, VIDEO);
-        let continued = stretches.last_mut().filter(|last| {
-            last.ticks.end == chunk.ticks.start
-                && video.is_none_or(|own| is_same_video_format(last.description, &own.description))
-        });
-
-        if let Some(last) = continued {
+    for index in excerpt.shown.clone() {
+        let (chunk, report) = excerpt.chunks[index];
+        let format = Format::from_chunk(chunk, report);
+        if let Some(last) = stretches.last_mut()
+            && last.ticks.end == chunk.ticks.start
+            && let Some(joined) = last.format.join(format, Joining::ForPlayers)
+        {
+            last.chunks.end = index + 1;
             last.ticks.end = chunk.ticks.end;
-            last.video.extend(video.iter().flat_map(|video| &video.segments));
-        } else if let Some(EncodedRendition { description, segments, .. }) = video {
-            let video = segments.iter().collect();
-            stretches.push(Stretch { excerpt, ticks: chunk.ticks.clone(), description, video });
+            last.format = joined;
+        } else {
+            let ticks = chunk.ticks.clone();
+            stretches.push(Stretch { excerpt, chunks: index..index + 1, ticks, format });
         }
     }
+    stretches.retain(|stretch| stretch.format.video.is_some());
     stretches
 }
 
-impl Recordings {
-    fn add_file(&mut self, name: &str, stretches: &[Stretch<'_>]) {
-        let mut video = Vec::new();
-        let mut audio = Vec::new();
-        let mut end_tick = 0;
-        for stretch in stretches {
-            let shift = end_tick - stretch.ticks.start;
-            for segment in &stretch.video {
+fn join_stretches(name: &str, format: Format<'_>, stretches: &[Stretch<'_>]) -> Recording {
+    let mut video = Vec::new();
+    let mut audio = Vec::new();
+    let mut end_tick = 0;
+    for stretch in stretches {
+        let shift = end_tick - stretch.ticks.start;
+        for encoded in list_tracks(stretch.excerpt, stretch.chunks.clone(), VIDEO) {
+            for segment in &encoded.segments {
                 append(&mut video, segment, segment.samples(), shift);
             }
-            append_audio(&mut audio, stretch, end_tick);
-            end_tick = stretch.ticks.end + shift;
         }
-
-        let Stretch { excerpt, description, .. } = &stretches[0];
-        let first_audio =
-            excerpt.audio_reports.iter().find_map(|report| find_rendition(report, AUDIO));
-        let mut tracks = vec![(VIDEO, *description, &video)];
-        tracks.extend(first_audio.map(|encoded| (AUDIO, &*encoded.description, &audio)));
-
-        let mut media = Vec::new();
-        for (rendition, description, segments) in tracks {
-            let track = create_track(excerpt.source, excerpt.renditions, rendition, description);
-            if let Some(track) = track.filter(|_| !segments.is_empty()) {
-                media.push(SegmentedTrack { track, segments: segments.iter().collect() });
-            }
-        }
-
-        self.frames += media.first().map_or(0, SegmentedTrack::count_samples);
-        self.duration_s += CLOCK.seconds(end_tick);
-        let mp4 = ProgressiveMp4 {
-            media,
-            subtitles: Vec::new(),
-            chapters: Vec::new(),
-            is_excerpt: false,
-        };
-        self.files.push(mp4.into_file(name));
+        append_audio(&mut audio, stretch, end_tick);
+        end_tick = stretch.ticks.end + shift;
     }
+    if let Some(last) = video.last_mut() {
+        last.extend_to(end_tick);
+    }
+
+    let audio_description = format.audio.map(|(_, description)| description);
+    let mut media = Vec::new();
+    for (rendition, description, segments) in
+        [(VIDEO, format.video, &video), (AUDIO, audio_description, &audio)]
+    {
+        let track = description.and_then(|description| describe_track(rendition, description));
+        if let Some(track) = track.filter(|_| !segments.is_empty()) {
+            media.push(SegmentedTrack { track, segments: segments.iter().collect() });
+        }
+    }
+
+    let frames = media.first().map_or(0, SegmentedTrack::count_samples);
+    let mp4 =
+        ProgressiveMp4 { media, subtitles: Vec::new(), chapters: Vec::new(), is_excerpt: false };
+    let duration_s = CLOCK.seconds(end_tick);
+    Recording { file: mp4.into_file(name), frames, duration_s, has_audio: !audio.is_empty() }
+}
+
+fn list_tracks<'a>(
+    excerpt: &'a Excerpt<'a>,
+    indexes: Range<usize>,
+    rendition: RenditionId,
+) -> impl Iterator<Item = &'a EncodedRendition> {
+    excerpt.chunks[indexes].iter().filter_map(move |(_, report)| report.find_rendition(rendition))
 }
 
 /// Appends these samples of a segment, moved by `shift`. The sample before them fills any gap.
@@ -184,26 +187,33 @@ fn append(
 
 /// Appends the audio of a stretch that begins at `start_tick` in the file.
 fn append_audio(track: &mut Vec<Segment>, stretch: &Stretch<'_>, start_tick: i64) {
-    let to_samples = |tick| (CLOCK.seconds(tick) * AUDIO_RATE as f64).round() as i64;
+    let Some((format, _)) = stretch.format.audio else { return };
+    let to_samples = |tick| TimeBase::per_second(format.sample_rate).ticks(CLOCK.seconds(tick));
     let own_start = to_samples(stretch.ticks.start);
     let exact_shift = to_samples(start_tick) - own_start;
 
-    let (first_dts, shift) = match track.last() {
-        // A decoder needs one frame before the start, which the edit list hides.
-        None => ((own_start / AAC_FRAME - 1) * AAC_FRAME, exact_shift),
-        // AAC frames must adjoin, so later stretches are up to half a frame out of sync.
-        Some(last) => {
-            let end = last.dts + last.duration();
-            let first_dts = (end - exact_shift + AAC_FRAME / 2).div_euclid(AAC_FRAME) * AAC_FRAME;
-            (first_dts, end - first_dts)
-        }
+    // A decoder needs one frame before the start of a file, which the edit list hides.
+    let track_end = track.last().map(|last| last.dts + last.duration());
+    let start = match track_end {
+        Some(end) => (end - exact_shift).max(own_start - AAC_FRAME) - AAC_FRAME / 2,
+        None => own_start - 2 * AAC_FRAME + 1,
     };
+    let wanted = start..to_samples(stretch.ticks.end);
 
-    let wanted = first_dts..to_samples(stretch.ticks.end);
-    let reports = stretch.excerpt.audio_reports.iter();
-    let renditions = reports.filter_map(|report| find_rendition(report, AUDIO));
-    for segment in renditions.flat_map(|encoded| &encoded.segments) {
-        let samples = segment.samples().filter(|sample| wanted.contains(&sample.dts));
-        append(track, segment, samples, shift);
+    let Stretch { excerpt, chunks, .. } = stretch;
+    let nearby =
+        chunks.start.saturating_sub(1)..excerpt.chunks.len().min(chunks.end + AUDIO_LOOKAHEAD);
+    let tracks = list_tracks(excerpt, nearby, AUDIO)
+        .filter(|encoded| AacFormat::read(&encoded.description) == Some(format));
+
+    let mut shift = None;
+    for segment in tracks.flat_map(|encoded| &encoded.segments) {
+        let mut samples =
+            segment.samples().filter(|sample| wanted.contains(&sample.dts)).peekable();
+        let Some(first) = samples.peek() else { continue };
+        // AAC frames must adjoin, so later stretches are up to a frame out of sync.
+        let adjoining = track_end.map(|end| end - first.dts);
+        let adjoining = adjoining.filter(|shift| (shift - exact_shift).abs() <= AAC_FRAME);
+        append(track, segment, samples, *shift.get_or_insert(adjoining.unwrap_or(exact_shift)));
     }
 }

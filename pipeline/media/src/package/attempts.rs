@@ -8,20 +8,15 @@ use crate::package::collect::Artifact;
 use crate::package::report::Report;
 
 /// Puts `attempt_id` into the names of the artifacts that a report lists, so that no other attempt
-/// can replace them. The playlists of a preview or a broadcast cannot know these names, so their
-/// segments are also stored under the old ones.
+/// can replace them. The playlist of a preview cannot know these names, so its segment is also
+/// stored under the old one.
 pub fn rename_for_attempt(
     renditions: &Renditions,
     report: &mut Report,
     artifacts: &mut Vec<Artifact>,
     attempt_id: &str,
 ) {
-    let is_live = report.source.is_none() && report.boundaries.is_none();
-    let listed_in_playlists = if is_live {
-        artifacts.clone()
-    } else {
-        Vec::from_iter(find_preview_segment(renditions, report, artifacts).cloned())
-    };
+    let listed_in_preview = find_preview_segment(renditions, report, artifacts).cloned();
     let rename = |name: &mut String| *name = format!("{attempt_id}-{name}");
 
     let segments = report.encoded.iter_mut().flat_map(|encoded| &mut encoded.segments);
@@ -38,7 +33,7 @@ pub fn rename_for_attempt(
     for artifact in artifacts.iter_mut().filter(|artifact| old_names.contains(&artifact.name)) {
         rename(&mut artifact.name);
     }
-    artifacts.extend(listed_in_playlists.into_iter().filter(|copy| old_names.contains(&copy.name)));
+    artifacts.extend(listed_in_preview);
 }
 
 fn find_preview_segment<'a>(

@@ -1,9 +1,8 @@
 //! Reads the files that one run of ffmpeg has written, checks them, and lists the artifacts that
 //! the task must store.
 
-use std::collections::BTreeSet;
+use std::io;
 use std::ops::Range;
-use std::{io, mem};
 
 use crate::container::ReadAt;
 use crate::container::mp4::{Movie, Sample, write};
@@ -13,13 +12,13 @@ use crate::encode::loudness::{Blocks, Gain, list_trials, parse_peak};
 use crate::error::{BadVideo, MediaError};
 use crate::model::function::EntryPoint;
 use crate::model::live_chunk::LiveChunk;
-use crate::model::losses::Loss;
 use crate::model::renditions::Renditions;
 use crate::model::source::{Source, VideoTrack};
 use crate::model::task::{AudioChunk, Extent, RenditionId, UNCHUNKED_TASK, VideoChunk};
 use crate::model::time::{SEGMENT_OFFSET_S, TimeBase, parse_ratio};
 use crate::package::ass::parse_ass;
 use crate::package::copies::{self, Copied};
+use crate::package::live::PackedTrack;
 use crate::package::report::{
     BoundaryFrames, EncodedRendition, FrameChecksum, Report, Segment, Still,
 };
@@ -65,8 +64,6 @@ pub struct Collector<'a> {
     renditions: &'a Renditions,
     directory: &'a dyn Directory,
     task: String,
-    /// Only the collector of a live chunk has its [`LiveChunk::format`].
-    live_format: Option<u64>,
     report: Report,
     artifacts: Vec<Artifact>,
 }
@@ -92,7 +89,6 @@ impl<'a> Collector<'a> {
             renditions,
             directory,
             task: task.to_owned(),
-            live_format: None,
             report: Report::default(),
             artifacts: Vec::new(),
         }
@@ -180,34 +176,23 @@ impl<'a> Collector<'a> {
         Ok(observation)
     }
 
-    pub fn collect_live_chunk(
-        mut self,
-        track: &VideoTrack,
+    /// Packages one video rendition of a live chunk.
+    pub fn collect_live_video(
+        &self,
         chunk: &LiveChunk,
-        dropped_renditions: usize,
-    ) -> Collected {
-        self.live_format = Some(chunk.format);
-        if self.renditions.copies_video() {
-            let mut input = self.read_mp4(RenditionId::Video(0), files::INPUT.to_owned(), 0)?;
-            let segments = segments::cut_copied_video(&mem::take(&mut input.samples), chunk);
-            self.add_segments(input, &segments, chunk.number);
-        } else if !chunk.is_end_marker() {
-            let listing = self.read_text(files::DECODED_FRAMES)?;
-            self.report.losses.add(Loss::UndecodedFrames, count_undecoded_frames(chunk, &listing));
-
-            for (index, video) in self.renditions.videos.iter().enumerate().skip(dropped_renditions)
-            {
-                let output = self.read_output(RenditionId::Video(index))?;
-                let segments =
-                    segments::cut_live_video(video, &track.timing, &output.samples, chunk)?;
-                self.add_segments(output, &segments, chunk.number);
-            }
+        index: usize,
+    ) -> Result<PackedTrack, MediaError> {
+        let rendition = RenditionId::Video(index);
+        let EncoderOutput { file, description, samples, .. } = self.read_output(rendition)?;
+        let mut payloads = Vec::new();
+        if let Some(mut mp4) = self.directory.open(&file)? {
+            payloads = mp4.read_many(&Vec::from_iter(samples.iter().map(Sample::bytes)))?;
         }
 
-        let output = self.read_output(RenditionId::Audio(0))?;
-        let segment = segments::cut_live_audio(&output.samples, chunk)?;
-        self.add_segments(output, &[segment], chunk.number);
-        Ok((self.report, self.artifacts))
+        let frames = samples.into_iter().zip(payloads.iter().map(Vec::as_slice)).collect();
+        let LiveChunk { number, shown_ticks, .. } = chunk;
+        PackedTrack::from_frames(rendition, &description, *number, shown_ticks, frames)
+            .ok_or_else(|| BadVideo(format!("No frame of segment {number} can be decoded.")).into())
     }
 
     /// Describes segments that [`crate::package::padding`] has made from `output`.
@@ -391,7 +376,21 @@ impl<'a> Collector<'a> {
             RenditionId::Video(index) => files::video_file(index),
             RenditionId::Audio(index) => files::audio_file(index),
         };
-        self.read_mp4(rendition, file, SEGMENT_OFFSET_S)
+        let mut output =
+            EncoderOutput { rendition, file, description: Vec::new(), samples: Vec::new() };
+
+        if let Some(mut mp4) = self.directory.open(&output.file)?
+            && mp4.size() > 0
+            && let Some(track) = Movie::read(&mut *mp4)?.tracks.pop()
+        {
+            let offset = track.time_base.ticks(SEGMENT_OFFSET_S as f64);
+            output.description = track.description;
+            output.samples = track.samples;
+            for sample in &mut output.samples {
+                sample.dts -= offset;
+            }
+        }
+        Ok(output)
     }
 
     /// Reads the samples of a copied rendition from the task's slice.
@@ -406,30 +405,6 @@ impl<'a> Collector<'a> {
         Ok(EncoderOutput { rendition, file: files::INPUT.to_owned(), description, samples })
     }
 
-    /// The times in the file are `offset_s` too late.
-    fn read_mp4(
-        &self,
-        rendition: RenditionId,
-        file: String,
-        offset_s: i64,
-    ) -> Result<EncoderOutput, MediaError> {
-        let mut output =
-            EncoderOutput { rendition, file, description: Vec::new(), samples: Vec::new() };
-
-        if let Some(mut mp4) = self.directory.open(&output.file)?
-            && mp4.size() > 0
-            && let Some(track) = Movie::read(&mut *mp4)?.tracks.pop()
-        {
-            let offset = track.time_base.ticks(offset_s as f64);
-            output.description = track.description;
-            output.samples = track.samples;
-            for sample in &mut output.samples {
-                sample.dts -= offset;
-            }
-        }
-        Ok(output)
-    }
-
     /// Adds an artifact and a report entry for each segment, numbered from `first_number`.
     fn add_segments(&mut self, output: EncoderOutput, segments: &[Vec<Sample>], first_number: u64) {
         if segments.is_empty() {
@@ -441,10 +416,10 @@ impl<'a> Collector<'a> {
             return;
         };
 
-        // Previews and broadcasts play before assembly, so they need an initialization segment now.
-        if self.live_format.is_some() || (first_number == 0 && self.task != UNCHUNKED_TASK) {
+        // A preview plays before assembly, so it needs an initialization segment now.
+        if first_number == 0 && self.task != UNCHUNKED_TASK {
             self.artifacts.push(Artifact {
-                name: rendition.initialization_artifact(self.live_format.unwrap_or(0)),
+                name: rendition.initialization_artifact(),
                 header: write::encode_init_segment(&track),
                 file: file.clone(),
                 ranges: Vec::new(),
@@ -501,14 +476,4 @@ fn parse_checksums(framecrc: &str) -> impl Iterator<Item = FrameChecksum> {
 fn parse_time_base(framecrc: &str) -> TimeBase {
     let ratio = framecrc.lines().find_map(|line| parse_ratio(line.strip_prefix("#tb 0: ")?));
     TimeBase(ratio.unwrap_or(1.into()))
-}
-
-/// Counts the received frames that `listing`, the content of [`files::DECODED_FRAMES`], lacks.
-fn count_undecoded_frames(chunk: &LiveChunk, listing: &str) -> u64 {
-    let decoded_ticks: BTreeSet<i64> = listing
-        .split_whitespace()
-        .filter_map(|field| field.strip_prefix("pts:")?.parse().ok())
-        .filter(|pts| chunk.sent.ticks.contains(&(pts - LiveChunk::VIDEO_OFFSET_TICKS)))
-        .collect();
-    chunk.sent.count.saturating_sub(decoded_ticks.len() as u64)
 }

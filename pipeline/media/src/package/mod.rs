@@ -20,6 +20,7 @@ pub mod corrections;
 mod dash;
 pub mod file;
 pub mod hls;
+pub mod live;
 pub mod padding;
 pub mod presentation;
 mod progressive;

@@ -29,6 +29,9 @@ pub struct Report {
     /// Whether the frames that the task has decoded carry CEA-608 captions.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_closed_captions: bool,
+    /// Whether the transform of a live chunk has left out such captions.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_lost_closed_captions: bool,
     /// The loudness of each encoded audio rendition, if the job normalizes loudness.
     pub loudness: Vec<Blocks>,
     /// The rows of each function that has yielded any, by its index.
@@ -37,6 +40,12 @@ pub struct Report {
     /// Why a live chunk has black frames or a gap in its rows, as a sentence for the user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub function_failure: Option<String>,
+}
+
+impl Report {
+    pub fn find_rendition(&self, rendition: RenditionId) -> Option<&EncodedRendition> {
+        self.encoded.iter().find(|encoded| encoded.rendition == rendition)
+    }
 }
 
 /// The first frame of a video chunk, and the first frame after it.
@@ -90,9 +99,6 @@ pub struct Segment {
     pub artifact: String,
     /// The number of bytes before the first sample.
     pub header_bytes: u64,
-    /// Only a live segment has the checksum of its bytes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub crc32: Option<u32>,
     /// Only an archived segment shares its artifact with others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub place: Option<Place>,
@@ -112,14 +118,13 @@ pub struct Place {
 
 impl Segment {
     /// Describes a segment with at least one sample.
-    pub(super) fn new(artifact: String, header_bytes: u64, samples: &[Sample]) -> Self {
+    pub(crate) fn new(artifact: String, header_bytes: u64, samples: &[Sample]) -> Self {
         let pack = |sample: &Sample| {
             (sample.size, sample.duration, sample.composition_offset, sample.is_keyframe)
         };
         Self {
             artifact,
             header_bytes,
-            crc32: None,
             place: None,
             dts: samples[0].dts,
             samples: samples.iter().map(pack).collect(),

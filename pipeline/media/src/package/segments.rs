@@ -8,7 +8,6 @@ use std::ops::Range;
 use crate::container::mp4::Sample;
 use crate::error::{BadVideo, bad};
 use crate::model::aac::{self, AAC_FRAME};
-use crate::model::live_chunk::LiveChunk;
 use crate::model::source::{AudioTrack, REORDER_DEPTH, Timing};
 use crate::model::time::{TimeBase, to_f64};
 use crate::model::video_rendition::VideoRendition;
@@ -49,84 +48,6 @@ pub fn cut_audio_chunk(
         Some(segments) if is_continuous => Ok(segments),
         _ => bad("The audio of a chunk does not line up with its neighbours."),
     }
-}
-
-/// Moves the audio of a live chunk onto the timeline, and drops the overlap with its neighbours.
-///
-/// # Errors
-/// The encoder has written too few frames.
-pub fn cut_live_audio(samples: &[Sample], chunk: &LiveChunk) -> Result<Vec<Sample>, BadVideo> {
-    // The encoder begins with a priming frame, which only the first chunk keeps.
-    let priming_frame = chunk.audio_frames_with_overlap().start - 1;
-    let start = if chunk.number == 0 { -1 } else { chunk.audio_frames.start };
-    let end = chunk.audio_frames.end;
-
-    let segment: Vec<Sample> = (priming_frame..)
-        .zip(samples)
-        .filter(|(number, _)| (start..end).contains(number))
-        .map(|(number, sample)| Sample {
-            dts: number * AAC_FRAME,
-            duration: AAC_FRAME as u32,
-            ..*sample
-        })
-        .collect();
-    if segment.len() as i64 != end - start {
-        return bad(format!("Segment {} lacks audio.", chunk.number));
-    }
-    Ok(segment)
-}
-
-/// Moves the video of a live chunk onto the timeline, as a single segment.
-///
-/// # Errors
-/// The encoder has not written the planned number of frames.
-pub fn cut_live_video(
-    video: &VideoRendition,
-    timing: &Timing,
-    samples: &[Sample],
-    chunk: &LiveChunk,
-) -> Result<Vec<Vec<Sample>>, BadVideo> {
-    if samples.len() as u64 != chunk.frame_count {
-        return bad(format!("Segment {} lacks frames.", chunk.number));
-    }
-
-    let mut samples = samples.to_vec();
-    for sample in &mut samples {
-        sample.dts += chunk.ticks.start;
-    }
-    let bounds = VideoBounds { start: None, end: Some(chunk.ticks.end), is_chunk: true };
-    Ok(cut_video(video, timing, &samples, &bounds))
-}
-
-/// Takes the frames of a live chunk from its input, as a single segment. There is none if the chunk
-/// has no frames.
-///
-/// Decoding times equal the sorted presentation times, which makes some composition offsets
-/// negative. Segments then join although the publisher's reordering is not known in advance.
-pub fn cut_copied_video(input: &[Sample], chunk: &LiveChunk) -> Vec<Vec<Sample>> {
-    let frames = input
-        .iter()
-        .map(|&sample| Frame { pts: sample.pts() - LiveChunk::VIDEO_OFFSET_TICKS, sample });
-    let frames: Vec<_> = frames.filter(|frame| chunk.sent.ticks.contains(&frame.pts)).collect();
-    if frames.is_empty() {
-        return Vec::new();
-    }
-
-    let mut times: Vec<i64> = frames.iter().map(|frame| frame.pts).collect();
-    times.sort_unstable();
-    times[0] = chunk.ticks.start;
-    times.push(chunk.ticks.end);
-    for index in 1..times.len() {
-        times[index] = times[index].max(times[index - 1] + 1);
-    }
-
-    let samples = frames.iter().zip(times.windows(2)).map(|(frame, interval)| Sample {
-        dts: interval[0],
-        duration: (interval[1] - interval[0]) as u32,
-        composition_offset: (frame.pts - interval[0]) as i32,
-        ..frame.sample
-    });
-    vec![samples.collect()]
 }
 
 /// The interval that some encoded video must fill, in ticks of the output.

@@ -10,6 +10,9 @@ use crate::model::tracks::{SourceTrack, TrackUse};
 use crate::model::warning::{Warning, WarningCode};
 use crate::package::report::Report;
 
+const CAPTIONS_LEFT_OUT: &str = "The closed captions (CEA-608) are left out. Only H.264 without a \
+    transform keeps them, and only at its full frame rate.";
+
 /// Lists the warnings that are known before anything is encoded.
 pub fn list_source_warnings(source: &Source, renditions: &Renditions) -> Vec<Warning> {
     let mut warnings = source.warnings.clone();
@@ -33,20 +36,25 @@ pub fn list_warnings(source: &Source, renditions: &Renditions, reports: &[Report
         warnings.extend(check_closed_captions(source, renditions));
     }
 
-    let mut losses = Losses::default();
-    for report in reports {
-        losses.merge(&report.losses);
-    }
-    warnings.extend(losses.explain());
-
-    let (rows_reports, video_reports): (Vec<_>, Vec<_>) =
-        reports.iter().partition(|report| report.encoded.is_empty());
-    warnings.extend(sum_up_function_failures(&video_reports, "Frames are black"));
-    warnings.extend(sum_up_function_failures(&rows_reports, "The rows have a vp_gap"));
-
     for message in check_loudness(renditions, reports) {
         warnings.push(Warning::new(WarningCode::LoudnessMissed, message));
     }
+    warnings
+}
+
+/// Lists what the tasks of a broadcast have lost. Each report of `rows` stands for one segment.
+pub fn list_live_warnings(video: &[&Report], rows: &[&Report]) -> Vec<Warning> {
+    let mut losses = Losses::default();
+    for report in video {
+        losses.merge(&report.losses);
+    }
+
+    let mut warnings = losses.explain();
+    if video.iter().any(|report| report.has_lost_closed_captions) {
+        warnings.push(Warning::new(WarningCode::ClosedCaptionsLost, CAPTIONS_LEFT_OUT));
+    }
+    warnings.extend(sum_up_function_failures(video, "Frames are black"));
+    warnings.extend(sum_up_function_failures(rows, "The rows have a vp_gap"));
     warnings
 }
 
@@ -77,8 +85,7 @@ fn check_closed_captions(source: &Source, renditions: &Renditions) -> Option<War
     let starts_late = source.trim.is_some_and(|trim| trim.start_s > 0.0);
 
     let message = if !are_kept {
-        "The closed captions (CEA-608) are left out. Only H.264 without a transform keeps them, \
-         and only at its full frame rate."
+        CAPTIONS_LEFT_OUT
     } else if starts_late && !renditions.videos.is_empty() {
         // A caption travels in the frames before it appears.
         "The closed caption (CEA-608) that is on screen at the start of the trim may be missing."

@@ -14,7 +14,7 @@ use insta::assert_snapshot;
 use serde_json::json;
 use vp_media::encode::command::{self, Commands};
 use vp_media::encode::ffprobe::{show_header, show_packets};
-use vp_media::encode::live::{LiveCommands, LiveInputs};
+use vp_media::encode::live::LiveCommands;
 use vp_media::encode::loudness::Gain;
 use vp_media::live;
 use vp_media::model::edits::Edits;
@@ -297,26 +297,22 @@ fn hls_playlists() {
 }
 
 #[test]
-fn live_playlist_and_command() {
+fn live_command() {
     let (first_recording, _index) = recorded::probe(HD);
     let source = live::describe_broadcast(first_recording).unwrap();
     let renditions = live::plan_renditions(&live::recipe(), &source).unwrap();
-    assert_snapshot!(
-        "live-playlist",
-        render_text_file("master", &hls::write_live_master(&renditions, false))
-    );
 
     let video_track = source.video_track.as_ref().unwrap();
     let recording = live::Recording::parse(include_bytes!("inputs/live.mp4")).unwrap();
     let arrival = live::Arrival { connected_unix_s: 0.0, completed_unix_s: 2.0 };
-    let mut timeline = live::Timeline::new(video_track, live::Cutting::ConstantRate, None);
-    let batch = timeline.append(recording, arrival).unwrap();
+    let mut timeline = live::Timeline::new(video_track, live::Cutting::SHORT, None);
+    let chunks = timeline.append(recording, arrival);
 
     let commands =
         Commands { source: &source, renditions: &renditions, limits: &Limits::default() };
-    let inputs = LiveInputs { has_video: true, has_audio: true };
-    let around = Surroundings { chunk: &batch.chunks[0], neighbours: Vec::new() };
+    let around = Surroundings { chunk: &chunks[0].chunk, neighbours: Vec::new() };
     let commands = LiveCommands { job: commands, track: video_track, around: &around };
-    let passes = commands.list_passes(0, inputs);
-    assert_snapshot!("live-command", render_command("live", &passes[0].ffmpeg));
+    let first_rendition = live::find_first_rendition(&renditions, true);
+    let pass = commands.create_video_pass(&live::list_encoded(&renditions, Some(first_rendition)));
+    assert_snapshot!("live-command", render_command("live", &pass.ffmpeg));
 }

@@ -1,16 +1,19 @@
 //! The archive of a stream, which consists of those of its broadcasts (`docs/internals/live.md`).
 
+mod exports;
+mod originals;
 mod retention;
 mod rows;
 
 use vp_common::clock::{moment, unix_ms};
 use vp_jobs::JobId;
 use vp_jobs::input::{Broadcast, Interval};
+use vp_jobs::records::Submitted;
 
 pub use self::retention::Keeper;
 use self::rows::list_broadcasts;
-pub use self::rows::{Cursor, Start, StreamRows};
-use crate::jobs::submit_export;
+pub use self::rows::{Cursor, StreamRows};
+use crate::jobs::submit_reference;
 use crate::web::streams::StreamPath;
 use crate::{ClusterStore, Error, Store};
 
@@ -31,14 +34,16 @@ pub async fn find_stream(
     ClusterStore::open(store)?.find_stream(owner, id_or_name).await
 }
 
-/// Submits a job that makes a video of an interval, which ends now at the latest.
+/// Submits a job that makes a video of an interval, which ends now at the latest. Without a
+/// recipe, it only copies the packets.
 ///
 /// # Errors
-/// The interval is empty or too long, or S3 is unavailable.
+/// The interval is empty or too long, the recipe is unknown, or S3 is unavailable.
 pub async fn export(
     store: &Store,
     stream: &StreamPath,
     interval: Interval,
+    recipe: Option<&str>,
 ) -> Result<JobId, Error> {
     let now_unix_ms = unix_ms();
     let from_unix_ms = interval.from_unix_ms;
@@ -48,7 +53,8 @@ pub async fn export(
         return Err(Error::Invalid(rule));
     }
 
-    let name = ClusterStore::open(store)?.read_stream_name(stream).await?;
+    let web = ClusterStore::open(store)?;
+    let name = web.read_stream_name(stream).await?;
     let export = Broadcast {
         owner: stream.owner.clone(),
         stream: stream.id.clone(),
@@ -59,7 +65,12 @@ pub async fn export(
         started_unix_ms: now_unix_ms,
         export: Some(Interval { from_unix_ms, to_unix_ms }),
     };
-    submit_export(store, export).await
+    let mut submitted = Submitted::from_broadcast(export);
+    if let Some(recipe) = recipe {
+        submitted.recipe_version = Some(web.find_current(recipe).await?.version);
+        recipe.clone_into(&mut submitted.recipe);
+    }
+    submit_reference(store, submitted).await
 }
 
 /// Names the video of a stream that begins at this time. The title serves as a file name.

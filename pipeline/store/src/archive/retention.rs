@@ -1,26 +1,51 @@
-//! Deletes the parts that have expired, and sums the others for their owners' quotas.
+//! Deletes the parts that have expired or must make room, and sums the others for the quotas.
 
 use std::collections::BTreeMap;
 
 use vp_aws::s3::PAGE_KEYS;
-use vp_jobs::archive::{ArchivePart, ArchivePosition, Retention, Series, parse_part};
+use vp_jobs::archive::{ArchiveEnds, ArchivePart, ArchivePosition, Retention, Series, format_part};
+use vp_jobs::plan::PlannedBroadcast;
 use vp_jobs::records::JobResult;
 use vp_jobs::{JobId, PlanOutline, keys};
 use vp_transcode::Transcoder;
 use vp_transcode::archive::Archive;
 
+use super::exports::Exports;
+use super::originals::erase_originals;
 use crate::transcoder::create_transcoder;
-use crate::web::quota::ArchiveUsage;
+use crate::web::quota::{ArchiveUsage, JobBytes};
+use crate::web::streams::StreamPath;
 use crate::{ClusterStore, Error, Store, jobs, web};
 
 const DAY_S: u64 = 24 * 3600;
+/// When a retention is shortened, the other archives wait for no more deletions than this.
+const MAX_DELETIONS_PER_ROUND: usize = 500;
+/// The segments of so many parts stay although they are not recorded, because viewers play them.
+const PLAYED_PARTS: u64 = 5;
 
 /// What is known about the archive of one broadcast.
-#[derive(Clone, Copy, Default)]
 struct Survey {
-    bytes: u64,
-    /// Nothing about it changes before this time, unless its job is deleted.
+    job: JobId,
+    stream: StreamPath,
+    planned: PlannedBroadcast,
+    is_over: bool,
+    ends: ArchiveEnds,
+    /// What the stream's owner has chosen.
+    retention: Retention,
+    video: Remainder,
+    rows: Remainder,
+    /// The parts before this one have been checked for segments that are not recorded.
+    swept_part: u64,
+    /// Nothing about it changes before this time, unless its job or its retention does.
     due_unix_ms: u64,
+}
+
+/// What is left of one series.
+#[derive(Default)]
+struct Remainder {
+    /// All before this is deleted. It is `None` until a part has been found.
+    start: Option<ArchivePosition>,
+    oldest: Option<ArchivePart>,
 }
 
 /// Looks after the archives of all streams. Two may run at once, because they delete the same.
@@ -32,15 +57,17 @@ pub struct Keeper {
     markers: Vec<String>,
     rounds_since_listing: usize,
     surveys: BTreeMap<JobId, Survey>,
-    /// The usage that was last written, by owner.
-    usage_bytes: BTreeMap<String, u64>,
-    has_listed_usage: bool,
+    job_bytes: BTreeMap<String, JobBytes>,
+    /// The usage that was last written, by owner. It is `None` before the first round.
+    usage: Option<BTreeMap<String, ArchiveUsage>>,
+    may_have_originals: bool,
 }
 
-/// The oldest part of one series that has not expired.
-struct Frontier {
-    position: ArchivePosition,
-    expires_unix_ms: u64,
+/// What all steps of a round share.
+struct Round {
+    now_unix_ms: u64,
+    /// These are listed only if something is to be deleted.
+    exports: Option<Exports>,
 }
 
 impl Keeper {
@@ -53,8 +80,9 @@ impl Keeper {
             markers: Vec::new(),
             rounds_since_listing: 0,
             surveys: BTreeMap::new(),
-            usage_bytes: BTreeMap::new(),
-            has_listed_usage: false,
+            job_bytes: BTreeMap::new(),
+            usage: None,
+            may_have_originals: true,
         }
     }
 
@@ -64,30 +92,40 @@ impl Keeper {
     /// S3 has failed. The other broadcasts have been dealt with all the same.
     pub async fn run_round(&mut self, now_unix_ms: u64) -> Result<u64, Error> {
         let is_listed = self.list_markers_if_due().await?;
-        let mut usage_bytes: BTreeMap<String, u64> = BTreeMap::new();
-        let mut surveys = BTreeMap::new();
+        let mut round = Round { now_unix_ms, exports: None };
+        let mut surveys: BTreeMap<String, Vec<Survey>> = BTreeMap::new();
+        let mut retentions = BTreeMap::new();
         let mut result = Ok(());
-        for marker in &self.markers {
-            let owner = keys::owner(&marker[keys::STREAMS.len()..]);
-            let Some(job) = keys::parse_marker(marker) else { continue };
 
-            let mut survey = self.surveys.get(&job).copied().unwrap_or_default();
-            if survey.due_unix_ms <= now_unix_ms {
-                match Box::pin(self.survey(owner, &job, now_unix_ms)).await {
-                    Ok(current) => survey = current,
-                    Err(error) => result = Err(error),
-                }
-            }
-            *usage_bytes.entry(owner.to_owned()).or_default() += survey.bytes;
-            surveys.insert(job, survey);
+        let mut known = std::mem::take(&mut self.surveys);
+        for (stream, job) in self.markers.iter().filter_map(|marker| parse_marker(marker)) {
+            let mut survey = known.remove(&job).unwrap_or_else(|| Survey::new(job, stream));
+            let update = self.update(&mut survey, &mut retentions, &mut round);
+            result = result.and(Box::pin(update).await);
+            self.may_have_originals |= survey.planned.hides_original && !survey.is_over;
+            surveys.entry(survey.stream.owner.clone()).or_default().push(survey);
         }
-        self.surveys = surveys;
 
-        self.write_usage(usage_bytes).await?;
+        let mut usage = BTreeMap::new();
+        for (owner, mut own) in surveys {
+            let room = Box::pin(self.make_room(&owner, &mut own, &mut round)).await;
+            let dropped_unix_ms = matches!(room, Ok(true)).then_some(now_unix_ms);
+            result = result.and(room.map(drop));
+
+            let bytes = own.iter().map(Survey::count_bytes).sum();
+            usage.insert(owner, ArchiveUsage { bytes, dropped_unix_ms });
+            self.surveys.extend(own.into_iter().map(|survey| (survey.job.clone(), survey)));
+        }
+
+        if self.may_have_originals {
+            self.may_have_originals = erase_originals(&self.store, now_unix_ms).await?;
+        }
+        self.write_usage(usage).await?;
+
         let due_times = self.surveys.values().map(|survey| survey.due_unix_ms);
         // A broadcast may have begun since the last listing.
-        let due_unix_ms = if is_listed { due_times.min().unwrap_or(u64::MAX) } else { 0 };
-        result.map(|()| due_unix_ms)
+        let is_settled = is_listed && !self.may_have_originals;
+        result.map(|()| if is_settled { due_times.min().unwrap_or(u64::MAX) } else { 0 })
     }
 
     /// Lists one page for each round on average, so that old broadcasts cost no more requests.
@@ -103,133 +141,307 @@ impl Keeper {
         Ok(true)
     }
 
-    async fn write_usage(&mut self, mut usage_bytes: BTreeMap<String, u64>) -> Result<(), Error> {
-        if !self.has_listed_usage {
-            // An owner may have deleted their last archive while no keeper ran.
-            let prefix = web::keys::ARCHIVE_USAGE;
-            for record in self.web.objects.list(&self.web.bucket, prefix).await? {
-                let owner = record.key[prefix.len()..].trim_end_matches(".json");
-                self.usage_bytes.insert(owner.to_owned(), u64::MAX);
+    async fn write_usage(
+        &mut self,
+        mut usage: BTreeMap<String, ArchiveUsage>,
+    ) -> Result<(), Error> {
+        let written = match &mut self.usage {
+            Some(written) => written,
+            None => {
+                // An owner may have deleted their last archive while no keeper ran.
+                let prefix = web::keys::ARCHIVE_USAGE;
+                let records = self.web.objects.list(&self.web.bucket, prefix).await?;
+                let owners = records.iter().map(|record| &record.key[prefix.len()..]);
+                let unknown = ArchiveUsage { bytes: u64::MAX, dropped_unix_ms: None };
+                let entries = owners.map(|name| (name.trim_end_matches(".json").into(), unknown));
+                self.usage.insert(entries.collect())
             }
-            self.has_listed_usage = true;
+        };
+
+        for (owner, old) in &*written {
+            let new = usage.entry(owner.clone()).or_default();
+            new.dropped_unix_ms = new.dropped_unix_ms.or(old.dropped_unix_ms);
         }
-        for owner in self.usage_bytes.keys() {
-            usage_bytes.entry(owner.clone()).or_default();
-        }
-        for (owner, bytes) in usage_bytes {
-            if self.usage_bytes.get(&owner) != Some(&bytes) {
-                self.web.write(&web::keys::archive_usage(&owner), &ArchiveUsage { bytes }).await?;
-                self.usage_bytes.insert(owner, bytes);
+        for (owner, new) in usage {
+            if written.get(&owner) != Some(&new) {
+                self.web.write(&web::keys::archive_usage(&owner), &new).await?;
+                written.insert(owner, new);
             }
         }
         Ok(())
     }
 
-    async fn survey(&self, owner: &str, job: &JobId, now_unix_ms: u64) -> Result<Survey, Error> {
-        let Store { objects, results, .. } = &self.store;
-        let result = objects.read_intact::<JobResult>(results, &keys::result(job)).await?;
-        let is_over = result.as_ref().is_some_and(|result| result.state.is_final());
-        let ends = result.and_then(|result| result.archive).unwrap_or_default();
-        let retention = self.read_retention(owner, job, is_over).await?;
-
-        let mut survey = Survey { bytes: 0, due_unix_ms: if is_over { u64::MAX } else { 0 } };
-        let mut has_expired = ends.video.part > 0;
-        for (series, keep_s, end) in [
-            (Series::Video, retention.keep_s, &ends.video),
-            (Series::Rows, retention.resolve_rows_s(), &ends.rows),
-        ] {
-            if end.part == 0 {
-                continue;
-            }
-            let archive = Archive { store: &*self.transcoder.store, job, series };
-            let Frontier { position, expires_unix_ms } =
-                find_frontier(archive, keep_s, end, now_unix_ms).await?;
-            if keep_s.is_some() {
-                self.delete_before(&archive.file_key(""), position.part).await?;
-                self.delete_before(&archive.index_key(""), position.part).await?;
-            }
-
-            let sum_bytes = |position: &ArchivePosition| position.bytes.iter().sum::<u64>();
-            survey.bytes += sum_bytes(end).saturating_sub(sum_bytes(&position));
-            survey.due_unix_ms = survey.due_unix_ms.min(expires_unix_ms);
-            has_expired &= keep_s.is_some() && position.part == end.part;
+    /// `retentions` has what this round has read about the changes to each stream's retention.
+    async fn update(
+        &self,
+        survey: &mut Survey,
+        retentions: &mut BTreeMap<StreamPath, Option<Retention>>,
+        round: &mut Round,
+    ) -> Result<(), Error> {
+        if !retentions.contains_key(&survey.stream) {
+            let changed = self.web.read_changed_retention(&survey.stream).await?;
+            retentions.insert(survey.stream.clone(), changed);
+        }
+        let changed = retentions[&survey.stream];
+        let is_changed = changed.is_some_and(|retention| retention != survey.retention);
+        if survey.due_unix_ms > round.now_unix_ms && !is_changed {
+            return Ok(());
         }
 
-        if is_over && has_expired {
-            let record = jobs::read(&self.store, job).await?;
-            // A job that has failed still has its last segments, which only a person may delete.
-            if record.state == jobs::JobState::Done {
+        // A damaged record shortens no retention.
+        let Store { objects, results, .. } = &self.store;
+        let plan = objects.read_intact::<PlanOutline>(results, &keys::plan(&survey.job)).await?;
+        survey.planned =
+            plan.as_ref().and_then(PlanOutline::broadcast).cloned().unwrap_or_default();
+        survey.retention = changed.unwrap_or(survey.planned.retention);
+        let result = objects.read_intact::<JobResult>(results, &keys::result(&survey.job)).await?;
+        survey.is_over = result.as_ref().is_some_and(|result| result.state.is_final());
+        survey.ends = result.and_then(|result| result.archive).unwrap_or_default();
+
+        survey.due_unix_ms = 0;
+        let retention = self.limit_retention(survey).await;
+        let video_due = self.expire(survey, Series::Video, retention.keep_s, round).await?;
+        let rows_due = self.expire(survey, Series::Rows, retention.resolve_rows_s(), round).await?;
+        self.delete_unrecorded(survey).await?;
+        if !survey.is_over {
+            return Ok(());
+        }
+
+        let has_parts = survey.ends.video.part + survey.ends.rows.part > 0;
+        if has_parts && retention.keep_s.is_some() && survey.is_empty() {
+            let record = jobs::read(&self.store, &survey.job).await?;
+            // The recordings from before a stream had a retention stay, as does a failure.
+            if record.state == jobs::JobState::Done && record.outputs.is_empty() {
                 jobs::delete(&self.store, &record).await?;
             }
         }
-        Ok(survey)
+        survey.due_unix_ms = video_due.min(rows_due);
+        Ok(())
     }
 
-    /// A damaged record shortens no retention.
-    async fn read_retention(
-        &self,
-        owner: &str,
-        job: &JobId,
-        is_over: bool,
-    ) -> Result<Retention, Error> {
-        let Store { objects, results, .. } = &self.store;
-        let plan = objects.read_intact::<PlanOutline>(results, &keys::plan(job)).await?;
-        let own = plan.as_ref().and_then(PlanOutline::broadcast).map(|planned| planned.retention);
-        let own = own.unwrap_or_default();
-
-        // The web app applies the owner's limit to the jobs that are over.
-        if !is_over
-            && let Ok(Some(user)) = self.web.read_user(owner).await
+    /// Applies the owner's limit to a running broadcast, as the web app does to all other jobs.
+    async fn limit_retention(&self, survey: &Survey) -> Retention {
+        let own = survey.retention;
+        if !survey.is_over
+            && let Ok(Some(user)) = self.web.read_user(&survey.stream.owner).await
             && let Some(limit_s) = user.keep_days.map(|days| days * DAY_S)
         {
             let limit = |own_s: Option<u64>| Some(own_s.unwrap_or(limit_s).min(limit_s));
-            return Ok(Retention {
+            return Retention {
                 keep_s: limit(own.keep_s),
                 keep_rows_s: limit(own.resolve_rows_s()),
-            });
+            };
         }
-        Ok(own)
+        own
     }
 
-    /// Deletes the objects with this prefix that belong to the parts before `first_kept`.
-    async fn delete_before(&self, prefix: &str, first_kept: u64) -> Result<(), Error> {
+    /// Deletes the expired parts of a series, and returns when the next one expires.
+    async fn expire(
+        &self,
+        survey: &mut Survey,
+        series: Series,
+        keep_s: Option<u64>,
+        round: &mut Round,
+    ) -> Result<u64, Error> {
+        self.find_oldest(survey, series).await?;
+        for _ in 0..MAX_DELETIONS_PER_ROUND {
+            let oldest = survey.remainder(series).oldest.as_ref();
+            let Some((oldest, keep_s)) = oldest.zip(keep_s) else { return Ok(u64::MAX) };
+            let expires_unix_ms = oldest.end.unix_ms.saturating_add(keep_s.saturating_mul(1000));
+            if expires_unix_ms > round.now_unix_ms
+                || !self.try_delete_oldest(survey, series, round).await?
+            {
+                return Ok(expires_unix_ms);
+            }
+        }
+        Ok(0)
+    }
+
+    /// While one of the owner's streams with a retention is live, deletes their oldest video until
+    /// uploads have room again. Returns whether it has deleted any.
+    async fn make_room(
+        &mut self,
+        owner: &str,
+        surveys: &mut [Survey],
+        round: &mut Round,
+    ) -> Result<bool, Error> {
+        if !surveys.iter().any(|survey| survey.may_make_room() && !survey.is_over) {
+            return Ok(false);
+        }
+        let job_bytes = self.job_bytes.entry(owner.to_owned()).or_default();
+        let Some(room) = job_bytes.measure_room(&self.store, &self.web, owner).await? else {
+            return Ok(false);
+        };
+
+        let mut bytes: u64 = surveys.iter().map(Survey::count_bytes).sum();
+        let mut candidates: Vec<_> = surveys.iter_mut().filter(|own| own.may_make_room()).collect();
+        let mut deletions = 0;
+        while bytes > room && deletions < MAX_DELETIONS_PER_ROUND {
+            let find_age = |(index, survey): (usize, &&mut Survey)| {
+                Some((survey.video.oldest.as_ref()?.end.unix_ms, index))
+            };
+            let ages = candidates.iter().enumerate().filter_map(find_age);
+            let Some((_, index)) = ages.min() else { break };
+
+            let survey = &mut *candidates[index];
+            let bytes_before = survey.count_bytes();
+            if self.try_delete_oldest(survey, Series::Video, round).await? {
+                bytes -= bytes_before.saturating_sub(survey.count_bytes());
+                survey.due_unix_ms = 0;
+                deletions += 1;
+            } else {
+                candidates.swap_remove(index);
+            }
+        }
+        Ok(deletions > 0)
+    }
+
+    fn open_archive<'a>(&'a self, job: &'a JobId, series: Series) -> Archive<'a> {
+        Archive { store: &*self.transcoder.store, job, series }
+    }
+
+    async fn find_oldest(&self, survey: &mut Survey, series: Series) -> Result<(), Error> {
+        let job = survey.job.clone();
+        let archive = self.open_archive(&job, series);
+        let end = survey.end(series).clone();
+        let remainder = survey.remainder(series);
+        if remainder.oldest.is_some() || end.part == 0 {
+            return Ok(());
+        }
+
+        if let Some(start) = &remainder.start {
+            remainder.oldest = archive.read_next(start.part).await?;
+        }
+        // Another keeper may have deleted further parts, or several indexes may be damaged.
+        if remainder.oldest.is_none() && remainder.start.as_ref() != Some(&end) {
+            remainder.oldest = archive.find_oldest().await?;
+            remainder.start =
+                Some(remainder.oldest.as_ref().map_or(end, |part| part.start.clone()));
+        }
+        Ok(())
+    }
+
+    /// Returns false if the part is still needed: by an export, or by live ingest and the driver,
+    /// which find the end of a running broadcast from its newest part.
+    async fn try_delete_oldest(
+        &self,
+        survey: &mut Survey,
+        series: Series,
+        round: &mut Round,
+    ) -> Result<bool, Error> {
+        let Remainder { start, oldest } = survey.remainder(series);
+        let (Some(start), Some(part)) = (start.clone(), oldest.clone()) else { return Ok(false) };
+        if !survey.is_over && part.end.part >= survey.end(series).part {
+            return Ok(false);
+        }
+        let exports = match &round.exports {
+            Some(exports) => exports,
+            None => round.exports.insert(Exports::list(&self.store, round.now_unix_ms).await?),
+        };
+        if series == Series::Video && exports.need(&survey.stream, part.end.unix_ms) {
+            return Ok(false);
+        }
+
         let Store { objects, results, .. } = &self.store;
-        let mut has_more = first_kept > 0;
-        while has_more {
-            let page = objects.list_first(results, prefix, PAGE_KEYS).await?;
-            let mut expired: Vec<String> = page.into_iter().map(|object| object.key).collect();
-            expired.retain(|key| parse_part(key).is_some_and(|number| number < first_kept));
-            objects.delete_many(results, &expired).await?;
-            has_more = expired.len() == PAGE_KEYS;
+        let job = survey.job.clone();
+        let archive = self.open_archive(&job, series);
+        let mut obsolete = Vec::new();
+        for number in start.part..part.end.part {
+            // A listing would have to pass the delete markers of all recent deletions.
+            if series == Series::Rows || survey.planned.target_s == 0 {
+                let files = objects.list(results, &archive.file_key(&format_part(number))).await?;
+                obsolete.extend(files.into_iter().map(|file| file.key));
+            }
+            obsolete.push(archive.index_key(&format_part(number)));
+        }
+        if series == Series::Video && survey.planned.target_s > 0 {
+            obsolete.push(archive.contents_key(&part.stem));
+            obsolete.extend(list_segment_keys(&job, &start, &part.end));
+        }
+        // The index goes last, so that an interrupted deletion is repeated.
+        obsolete.reverse();
+        objects.delete_many(results, &obsolete).await?;
+
+        *survey.remainder(series) = Remainder { start: Some(part.end), oldest: None };
+        self.find_oldest(survey, series).await?;
+        Ok(true)
+    }
+
+    /// Deletes the segments that a full quota has kept out of the archive.
+    async fn delete_unrecorded(&self, survey: &mut Survey) -> Result<(), Error> {
+        let newest = survey.ends.video.part;
+        let end = if survey.is_over { newest } else { newest.saturating_sub(PLAYED_PARTS) };
+        // Earlier keepers have swept the parts before these.
+        if survey.swept_part == 0 {
+            survey.swept_part = newest.saturating_sub(3 * PLAYED_PARTS);
+        }
+
+        let archive = self.open_archive(&survey.job, Series::Video);
+        while survey.planned.target_s > 0 && survey.swept_part < end {
+            if let Some(ArchivePart { start, end, .. }) =
+                archive.read_part(survey.swept_part).await?
+                && start.count_bytes(0) == end.count_bytes(0)
+            {
+                let segments = Vec::from_iter(list_segment_keys(&survey.job, &start, &end));
+                self.store.objects.delete_many(&self.store.results, &segments).await?;
+            }
+            survey.swept_part += 1;
         }
         Ok(())
     }
 }
 
-/// `end` is where the archive ends according to the job's result.
-async fn find_frontier(
-    archive: Archive<'_>,
-    keep_s: Option<u64>,
-    end: &ArchivePosition,
-    now_unix_ms: u64,
-) -> Result<Frontier, Error> {
-    // Even without a retention, parts may have expired under an earlier limit of their owner.
-    let keep_s = keep_s.unwrap_or(u64::MAX);
-    let compute_expiry =
-        |part: &ArchivePart| part.end.unix_ms.saturating_add(keep_s.saturating_mul(1000));
-    let is_expired =
-        |part: &ArchivePart| part.end.part <= end.part && compute_expiry(part) <= now_unix_ms;
-
-    let oldest_kept = match archive.find_part(is_expired).await? {
-        Some(number) => archive.read_next(number).await?,
-        None => None,
-    };
-    Ok(match oldest_kept {
-        Some(part) => Frontier { expires_unix_ms: compute_expiry(&part), position: part.start },
-        // The newest part decides, so that a hole among the indexes cannot expire the rest.
-        None if end.unix_ms.saturating_add(keep_s.saturating_mul(1000)) <= now_unix_ms => {
-            Frontier { position: end.clone(), expires_unix_ms: u64::MAX }
+impl Survey {
+    fn new(job: JobId, stream: StreamPath) -> Self {
+        Self {
+            job,
+            stream,
+            planned: PlannedBroadcast::default(),
+            is_over: false,
+            ends: ArchiveEnds::default(),
+            retention: Retention::default(),
+            video: Remainder::default(),
+            rows: Remainder::default(),
+            swept_part: 0,
+            due_unix_ms: 0,
         }
-        None => Frontier { position: ArchivePosition::default(), expires_unix_ms: now_unix_ms },
-    })
+    }
+
+    fn end(&self, series: Series) -> &ArchivePosition {
+        if series == Series::Video { &self.ends.video } else { &self.ends.rows }
+    }
+
+    fn remainder(&mut self, series: Series) -> &mut Remainder {
+        if series == Series::Video { &mut self.video } else { &mut self.rows }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.video.oldest.is_none() && self.rows.oldest.is_none()
+    }
+
+    /// Video of format version 0 was recorded on the promise that a full quota deletes nothing.
+    fn may_make_room(&self) -> bool {
+        self.retention.keep_s.is_some() && self.planned.target_s > 0
+    }
+
+    fn count_bytes(&self) -> u64 {
+        let sum = |position: &ArchivePosition| position.bytes.iter().sum::<u64>();
+        let count = |remainder: &Remainder, end| {
+            sum(end).saturating_sub(remainder.start.as_ref().map_or(0, sum))
+        };
+        count(&self.video, &self.ends.video) + count(&self.rows, &self.ends.rows)
+    }
+}
+
+fn parse_marker(marker: &str) -> Option<(StreamPath, JobId)> {
+    let (path, _) = marker.strip_prefix(keys::STREAMS)?.rsplit_once('/')?;
+    Some((StreamPath::parse(path)?, keys::parse_marker(marker)?))
+}
+
+fn list_segment_keys(
+    job: &JobId,
+    start: &ArchivePosition,
+    end: &ArchivePosition,
+) -> impl Iterator<Item = String> {
+    (start.segment..end.segment).map(|number| keys::segment(job, &format_part(number)))
 }

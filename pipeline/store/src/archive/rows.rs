@@ -1,6 +1,5 @@
 //! Reads the rows of a stream across its broadcasts.
 
-use std::fmt;
 use std::str::FromStr;
 
 use serde::Deserialize;
@@ -11,37 +10,44 @@ use crate::jobs::{RowsPage, RowsReader};
 use crate::web::streams::StreamPath;
 use crate::{Error, Store};
 
-/// A position in the rows of one broadcast. As text it is `JOB-POSITION`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Where a reader begins. As text it is `JOB-POSITION`, `sTIME` or both, as in the HTTP API, whose
+/// further fields only save requests. Both follow `tests/cases/archive.json`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cursor {
-    job: JobId,
-    position: u64,
+    /// Without a broadcast, it begins with the one that ran at its time.
+    pub job: Option<JobId>,
+    pub position: u64,
+    /// Rows are skipped until one has this time.
+    pub since_unix_ms: u64,
 }
 
 impl FromStr for Cursor {
     type Err = &'static str;
 
-    /// The cursors of the HTTP API can have further fields, which only save requests.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let mut fields = text.split('-');
-        let mut parse = || {
-            Some(Self { job: fields.next()?.parse().ok()?, position: fields.next()?.parse().ok()? })
+        let parse_number = |field: &str| {
+            let is_plain = field.len() <= 15 && field.bytes().all(|byte| byte.is_ascii_digit());
+            field.parse::<u64>().ok().filter(|_| is_plain)
+        };
+        let parse = || {
+            let mut fields: Vec<&str> = text.split('-').collect();
+            let since = fields.pop_if(|field| field.starts_with('s'));
+            let since_unix_ms = since.map_or(Some(0), |field| parse_number(&field[1..]))?;
+            let Some((job, numbers)) = fields.split_first() else {
+                return Some(Self { since_unix_ms, ..Self::default() });
+            };
+
+            let numbers: Vec<u64> =
+                numbers.iter().map(|field| parse_number(field)).collect::<Option<_>>()?;
+            let position = match numbers[..] {
+                [] => 0,
+                [position] | [position, _, _] => position,
+                _ => return None,
+            };
+            Some(Self { job: Some(job.parse().ok()?), position, since_unix_ms })
         };
         parse().ok_or("give the `vp_cursor` of a row")
     }
-}
-
-impl fmt::Display for Cursor {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}-{}", self.job, self.position)
-    }
-}
-
-/// Where a reader begins.
-#[derive(Clone, Debug)]
-pub enum Start {
-    Since { unix_ms: u64 },
-    After(Cursor),
 }
 
 pub struct StreamRows<'a> {
@@ -59,13 +65,9 @@ pub struct StreamRows<'a> {
 
 impl<'a> StreamRows<'a> {
     /// Reads the output `name`, or the only rows of each broadcast.
-    pub fn new(store: &'a Store, stream: StreamPath, name: Option<String>, start: Start) -> Self {
-        let (since_unix_ms, reader) = match start {
-            Start::Since { unix_ms } => (unix_ms, None),
-            Start::After(Cursor { job, position }) => {
-                (0, Some(RowsReader::new(store, &job, name.clone(), position)))
-            }
-        };
+    pub fn new(store: &'a Store, stream: StreamPath, name: Option<String>, start: Cursor) -> Self {
+        let Cursor { job, position, since_unix_ms } = start;
+        let reader = job.map(|job| RowsReader::new(store, &job, name.clone(), position));
         Self {
             store,
             stream,
@@ -97,18 +99,18 @@ impl<'a> StreamRows<'a> {
 
         let mut text = std::mem::take(&mut self.incomplete_row);
         text.extend_from_slice(&bytes);
-        let position = reader.position() - text.len() as u64;
-        let mut cursor = Cursor { job: reader.job().clone(), position };
+        let mut position = reader.position() - text.len() as u64;
+        let job = reader.job().clone();
 
         let mut rows = Vec::new();
         for line in text.split_inclusive(|byte| *byte == b'\n') {
-            cursor.position += line.len() as u64;
+            position += line.len() as u64;
             if !line.ends_with(b"\n") {
                 self.incomplete_row = line.to_vec();
             } else if let Some(fields) = line.strip_suffix(b"}\n").filter(|_| self.is_due(line)) {
                 self.since_unix_ms = 0;
                 rows.extend(fields);
-                rows.extend(format!(", \"vp_cursor\": \"{cursor}\"}}\n").bytes());
+                rows.extend(format!(", \"vp_cursor\": \"{job}-{position}\"}}\n").bytes());
             }
         }
         Ok(RowsPage::Bytes(rows.into()))

@@ -10,7 +10,6 @@ use vp_jobs::{JobId, keys};
 use super::job::{Job, JobState};
 use super::reading::{list_outputs, measure_outputs};
 use super::submission::{describe_upload, identify, register};
-use crate::transcoder::create_transcoder;
 use crate::{Error, Store};
 
 /// Asks the driver to cancel a job.
@@ -54,21 +53,23 @@ async fn retry_import(store: &Store, old: &Submitted, import: &Import) -> Result
 
     let request = Uuid::new_v4().to_string();
     let input = JobInput::Import(Import { request, source, ..import.clone() });
-    let submitted = Submitted {
+    submit_reference(store, repeat(old, input)).await
+}
+
+fn repeat(old: &Submitted, input: JobInput) -> Submitted {
+    Submitted {
         recipe_version: old.recipe_version.clone(),
         metadata: old.metadata.clone(),
         ..Submitted::new(input, &old.recipe, old.edits.clone())
-    };
-    store.objects.write_once(&store.results, &keys::reference(&submitted.job), &submitted).await?;
-    Ok(register(store, submitted).await)
+    }
 }
 
 async fn retry_broadcast(store: &Store, job: &Job, broadcast: &Broadcast) -> Result<JobId, Error> {
     let id = &job.job;
-    if broadcast.export.is_some() {
+    if let Some(old) = job.submitted.as_ref().filter(|_| broadcast.export.is_some()) {
         require_finished(job)?;
         let export = Broadcast { started_unix_ms: unix_ms(), ..broadcast.clone() };
-        return submit_export(store, export).await;
+        return submit_reference(store, repeat(old, JobInput::Broadcast(export))).await;
     }
     if job.reason_code == Some(ReasonCode::Held) {
         store
@@ -83,11 +84,10 @@ async fn retry_broadcast(store: &Store, job: &Job, broadcast: &Broadcast) -> Res
     Err(Error::refused(problem, advice))
 }
 
-pub(crate) async fn submit_export(store: &Store, export: Broadcast) -> Result<JobId, Error> {
-    let submitted = Submitted::from_broadcast(export);
-    let job = submitted.job.clone();
-    create_transcoder(store.objects.clone(), store.results.clone()).begin_export(submitted).await?;
-    Ok(job)
+/// Submits a job that has no upload. The event of its reference makes the Lambda `ingest` plan it.
+pub(crate) async fn submit_reference(store: &Store, submitted: Submitted) -> Result<JobId, Error> {
+    store.objects.write_once(&store.results, &keys::reference(&submitted.job), &submitted).await?;
+    Ok(register(store, submitted).await)
 }
 
 /// Deletes the upload or archive, the results and the records of a job that is finished or damaged.

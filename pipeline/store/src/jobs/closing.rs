@@ -104,14 +104,8 @@ async fn publish_captioned(
     Ok(true)
 }
 
-/// Deletes one page of a closed job's intermediate files, and returns whether that was all. Those
-/// of a failed broadcast stay, because they are the only copy of its last minutes.
+/// Deletes one page of a closed job's intermediate files, and returns whether that was all.
 pub async fn delete_work(objects: &ObjectStore, bucket: &str, job: &JobId) -> Result<bool, Error> {
-    let result = objects.read_intact::<JobResult>(bucket, &keys::result(job)).await?;
-    let has_failed = result.is_none_or(|result| result.state == State::Failed);
-    if has_failed && !objects.list_first(bucket, &keys::segment(job, ""), 1).await?.is_empty() {
-        return Ok(true);
-    }
     Ok(objects.delete_page(bucket, &keys::work(job)).await?)
 }
 

@@ -12,7 +12,7 @@ pub mod restart;
 mod rows;
 mod submission;
 
-pub(crate) use self::actions::submit_export;
+pub(crate) use self::actions::submit_reference;
 pub use self::actions::{cancel, delete, retry};
 pub use self::closing::{close_if_final, delete_work, refuse};
 pub use self::job::{Job, JobState};

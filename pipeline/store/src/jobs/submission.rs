@@ -94,7 +94,7 @@ pub(super) async fn register(store: &Store, submitted: Submitted) -> JobId {
 #[serde(untagged)]
 enum AnyReference {
     BatchItem(Reference),
-    Import(Submitted),
+    ImportOrExport(Submitted),
 }
 
 /// Builds the job record for an upload or for a reference. Returns `None` if it is gone,
@@ -112,7 +112,7 @@ pub async fn identify_event(
     }
     Ok(objects.read_intact(bucket, key).await?.map(|reference| match reference {
         AnyReference::BatchItem(reference) => Submitted::from_reference(reference),
-        AnyReference::Import(submitted) => submitted,
+        AnyReference::ImportOrExport(submitted) => submitted,
     }))
 }
 

@@ -6,6 +6,7 @@ use vp_jobs::hash;
 use vp_jobs::keys::{self, RECIPE_CATALOG};
 use vp_jobs::recipe::{Function, Recipe, RecipeError, RecipeSource};
 use vp_jobs::records::Submitted;
+use vp_media::live;
 
 use super::catalog::{Catalog, CatalogEntry, Change};
 use crate::error::Error;
@@ -43,6 +44,9 @@ impl ClusterStore {
 
     /// Like [`Self::load`], but refuses a removed function unless a batch has begun with it.
     pub async fn load_for_job(&self, job: &Submitted) -> Result<Recipe, Error> {
+        if job.recipe == live::RECIPE && job.input.broadcast().is_some() {
+            return Ok(live::recipe());
+        }
         let recipe = self.load(&job.recipe, job.recipe_version.as_deref()).await?;
         // The current version of a recipe has only current functions.
         let may_be_outdated = job.recipe_version.is_some() && job.input.batch_item().is_none();

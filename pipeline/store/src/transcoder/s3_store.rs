@@ -44,6 +44,10 @@ impl Store for S3Store {
         self.client.get_range(&self.bucket, key, None, range).await.map_err(classify)
     }
 
+    async fn get_prefix(&self, key: &str, bytes: u64) -> Result<Option<Bytes>, Failure> {
+        self.client.find_prefix(&self.bucket, key, bytes).await.map_err(classify)
+    }
+
     async fn download(&self, key: &str, path: &Path) -> Result<bool, Failure> {
         match self.client.get_to_file(&self.bucket, key, None, path).await {
             Ok(_) => Ok(true),

@@ -23,6 +23,12 @@ vp_jobs::define_keys! {
     stream(owner: &str, stream: &str) = "web/streams/{owner}/{stream}";
     /// Holds a stream's latest `Notice`.
     notice(owner: &str, stream: &str) = "web/notices/{owner}/{stream}";
+    /// Holds a stream's `Retention` once that has been changed. It outlives the stream.
+    retention(owner: &str, stream: &str) = "web/retentions/{owner}/{stream}";
+    /// Holds a stream's `NewestBroadcast`.
+    newest_broadcast(owner: &str, stream: &str) = "web/broadcasts/{owner}/{stream}";
+    /// Holds the time of submission of a job whose files the web app is still deleting.
+    deletion(job: &str) = "web/deletions/{job}";
     /// Holds an owner's `Reservations`.
     reservations(owner: &str) = "web/reservations/{owner}.json";
     /// Holds an owner's `ArchiveUsage`.
@@ -48,9 +54,11 @@ pub fn parse_user(key: &str) -> Option<&str> {
     key.strip_prefix(USERS)?.strip_suffix(".json").filter(|name| vp_jobs::keys::is_owner(name))
 }
 
-/// Whether a restore of the accounts deletes the record, because it gives access or is an index.
+/// Whether a restore of the accounts deletes the record, because it gives access, is an index or
+/// is outdated.
 pub fn is_discarded_by_restore(key: &str) -> bool {
     let credentials = ["web/api-tokens/", "web/tokens/", "web/shares/", SESSION_KEY];
-    let indexes = ["web/share-markers/", "web/search/", AWAITED_UPLOADS];
-    credentials.iter().chain(&indexes).any(|prefix| key.starts_with(prefix))
+    let indexes = ["web/share-markers/", "web/search/", "web/usage/", AWAITED_UPLOADS];
+    let passing = ["web/deletions/", "web/notices/"];
+    credentials.iter().chain(&indexes).chain(&passing).any(|prefix| key.starts_with(prefix))
 }

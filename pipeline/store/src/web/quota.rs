@@ -2,6 +2,7 @@
 //! (web/service/jobs/quota.ts) as this module does to broadcasts.
 
 use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -46,9 +47,12 @@ pub struct CachedSum {
 }
 
 /// The size of all archives of an owner's streams. Live ingest writes it.
-#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ArchiveUsage {
     pub bytes: u64,
+    /// When video was last deleted before its time, to make room.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dropped_unix_ms: Option<u64>,
 }
 
 /// How much of an owner's quota is used.
@@ -57,11 +61,19 @@ pub enum Level {
     #[default]
     Fine,
     Low,
+    /// The streams with a retention have lately deleted video to make room.
+    Dropping,
     Full,
 }
 
 /// A quota is low from this share on.
 const LOW_SHARE: f64 = 0.8;
+/// Streams with a retention fill a quota up to this share, so that the rest stays for uploads.
+const STREAMS_SHARE: f64 = 0.9;
+/// The level stays [`Level::Dropping`] for this long after a deletion.
+const DROPPING_MS: u64 = 3600 * 1000;
+/// An owner's jobs are counted this often, because there can be many.
+const COUNT_JOBS_INTERVAL: Duration = Duration::from_secs(600);
 /// A job that is older than so many of its owner's does not count as open.
 const NEWEST_JOBS: usize = 1000;
 
@@ -79,15 +91,78 @@ fn find_level(user: &User, limits: &UserLimits, bytes: u64) -> Level {
     }
 }
 
-/// Sums an owner's originals, results and unfinished uploads. That lists all their jobs.
+/// Returns how many bytes an owner's streams with a retention may fill, if that is limited.
 ///
 /// # Errors
-/// S3 is unavailable.
-pub async fn measure_jobs(
-    store: &Store,
+/// S3 is unavailable, or the owner's record or the settings are damaged.
+pub async fn find_streams_share(
     web: &ClusterStore,
     owner: &str,
-) -> Result<u64, StoreError> {
+) -> Result<Option<u64>, StoreError> {
+    let user = web.read_user(owner).await?.unwrap_or_default();
+    let quota_bytes = find_quota_bytes(&user, &web.read_settings().await?.limits);
+    Ok(quota_bytes.map(|bytes| (STREAMS_SHARE * bytes as f64) as u64))
+}
+
+/// A recent sum of an owner's originals, results and unfinished uploads, with its time.
+#[derive(Default)]
+pub struct JobBytes(Option<(u64, Instant)>);
+
+impl JobBytes {
+    /// Returns how many bytes the owner's archives may have before their oldest video must go.
+    ///
+    /// # Errors
+    /// As for [`find_streams_share`].
+    pub async fn measure_room(
+        &mut self,
+        store: &Store,
+        web: &ClusterStore,
+        owner: &str,
+    ) -> Result<Option<u64>, StoreError> {
+        let Some(share) = find_streams_share(web, owner).await? else { return Ok(None) };
+        Ok(Some(share.saturating_sub(self.measure(store, web, owner).await?)))
+    }
+
+    /// Adds the owner's archives to the jobs, and compares that with the quota.
+    ///
+    /// # Errors
+    /// S3 is unavailable, or the owner's own record is damaged.
+    pub async fn read_level(
+        &mut self,
+        store: &Store,
+        web: &ClusterStore,
+        owner: &str,
+        limits: &UserLimits,
+    ) -> Result<Level, StoreError> {
+        let user = web.read_user(owner).await?.unwrap_or_default();
+        let key = super::keys::archive_usage(owner);
+        let usage: ArchiveUsage =
+            web.objects.read_intact(&web.bucket, &key).await?.unwrap_or_default();
+
+        // The owner may have deleted jobs, so a full quota is never judged by an old count.
+        self.0.take_if(|(bytes, _)| find_level(&user, limits, *bytes + usage.bytes) == Level::Full);
+        let level = find_level(&user, limits, self.measure(store, web, owner).await? + usage.bytes);
+        let has_dropped = usage.dropped_unix_ms.is_some_and(|at| unix_ms() < at + DROPPING_MS);
+        Ok(if has_dropped && level != Level::Full { Level::Dropping } else { level })
+    }
+
+    async fn measure(
+        &mut self,
+        store: &Store,
+        web: &ClusterStore,
+        owner: &str,
+    ) -> Result<u64, StoreError> {
+        if let Some((bytes, _)) = self.0.filter(|(_, at)| at.elapsed() < COUNT_JOBS_INTERVAL) {
+            return Ok(bytes);
+        }
+        let bytes = measure_jobs(store, web, owner).await?;
+        self.0 = Some((bytes, Instant::now()));
+        Ok(bytes)
+    }
+}
+
+/// This lists all the owner's jobs.
+async fn measure_jobs(store: &Store, web: &ClusterStore, owner: &str) -> Result<u64, StoreError> {
     // Uploads are read before jobs, so that one that becomes a job meanwhile is not missed.
     let uploads = list_unfinished_uploads(store, web, owner).await?;
     let mut bytes: u64 = uploads.iter().map(|upload| upload.bytes).sum();
@@ -97,22 +172,6 @@ pub async fn measure_jobs(
         bytes += sizes.map(|(_, bytes)| bytes).sum::<u64>();
     }
     Ok(bytes)
-}
-
-/// Adds the owner's archives to the result of [`measure_jobs`], and compares that with the quota.
-///
-/// # Errors
-/// S3 is unavailable, or the owner's own record is damaged.
-pub async fn read_level(
-    web: &ClusterStore,
-    owner: &str,
-    limits: &UserLimits,
-    job_bytes: u64,
-) -> Result<Level, StoreError> {
-    let user = web.read_user(owner).await?.unwrap_or_default();
-    let usage = web.objects.read_intact(&web.bucket, &super::keys::archive_usage(owner)).await?;
-    let ArchiveUsage { bytes } = usage.unwrap_or_default();
-    Ok(find_level(&user, limits, job_bytes + bytes))
 }
 
 /// Returns whether the owner has too many open jobs for a broadcast on this stream.

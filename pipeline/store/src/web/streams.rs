@@ -10,12 +10,13 @@ use vp_aws::s3::StoreError;
 use vp_common::clock::unix_ms;
 use vp_jobs::archive::Retention;
 use vp_jobs::keys::is_owner;
-use vp_jobs::{Plan, hash};
+use vp_jobs::{JobId, Plan, hash};
 
 use super::keys;
 use super::tokens::{Grant, generate_secret};
 use super::users::{User, check_name};
 use crate::store::ClusterStore;
+use crate::update::{Stored, update};
 use crate::{Error, Listing};
 
 pub const ID_DIGITS: usize = 12;
@@ -28,7 +29,7 @@ pub const REVOKED: &str =
 pub struct StreamOptions {
     /// Name of the stream, which its recordings also get
     pub name: String,
-    /// Recipe of its broadcasts, which may have an HLS ladder, rows and a transform
+    /// Recipe of its broadcasts and their recordings
     #[arg(short, long, value_name = "NAME")]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub recipe: Option<String>,
@@ -51,7 +52,11 @@ impl StreamOptions {
     }
 }
 
-fn parse_seconds(text: &str) -> Result<u64, &'static str> {
+/// Parses a retention.
+///
+/// # Errors
+/// The text is no positive duration.
+pub fn parse_seconds(text: &str) -> Result<u64, &'static str> {
     let seconds = humantime::parse_duration(text).map(|duration| duration.as_secs());
     seconds.ok().filter(|seconds| *seconds > 0).ok_or("give a duration such as 12h or 30d")
 }
@@ -78,6 +83,12 @@ pub struct Notice {
     /// Whether the user may have to act.
     pub is_problem: bool,
     pub unix_ms: u64,
+}
+
+/// Live ingest writes this, so that viewers notice a new broadcast without a listing.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct NewestBroadcast {
+    pub job: JobId,
 }
 
 /// Where publishers connect, as `SCHEME://HOST:PORT`. It exists while live ingest is on.
@@ -252,15 +263,60 @@ impl ClusterStore {
     ) -> Result<StreamWithKey, Error> {
         check_name(owner)?;
         options.name = parse_name(&options.name)?;
-        if let Some(recipe) = &options.recipe
-            && let Some(reason) = self.find_current(recipe).await?.live_refusal
-        {
-            return Err(Error::Invalid(reason));
-        }
+        self.check_live_recipe(&options).await?;
 
         let id = generate_secret()[..ID_DIGITS].to_owned();
         let stream = Stream { options, created_unix_ms: unix_ms(), ..Stream::default() };
         self.save_with_new_key(&StreamPath { owner: owner.to_owned(), id }, stream).await
+    }
+
+    async fn check_live_recipe(&self, options: &StreamOptions) -> Result<(), Error> {
+        let Some(recipe) = &options.recipe else { return Ok(()) };
+        self.find_current(recipe).await?.live_refusal.map_or(Ok(()), |why| Err(Error::Invalid(why)))
+    }
+
+    pub async fn read_stream_options(&self, path: &StreamPath) -> Result<StreamOptions, Error> {
+        let stream = self.read::<Stream>(&path.record_key()).await?;
+        Ok(stream.ok_or_else(|| unknown_stream(&path.id))?.options)
+    }
+
+    /// Keeps the key. A new retention applies to the whole archive.
+    pub async fn change_stream(
+        &self,
+        path: &StreamPath,
+        options: &StreamOptions,
+    ) -> Result<(), Error> {
+        let change = async |stored: Stored<Stream>| {
+            let stream = stored.ok().flatten().ok_or_else(|| unknown_stream(&path.id))?;
+            if stream.options.recipe != options.recipe {
+                self.check_live_recipe(options).await?;
+            }
+            // The keeper must not go on with a shorter retention than the stream shows.
+            if stream.options.retention() != options.retention() {
+                self.write(&keys::retention(&path.owner, &path.id), &options.retention()).await?;
+            }
+            Ok((Some(Stream { options: options.clone(), ..stream }), ()))
+        };
+        update(&self.objects, &self.bucket, &path.record_key(), change).await
+    }
+
+    /// With `None`, each broadcast keeps the retention of its plan. A damaged record keeps all.
+    pub async fn read_changed_retention(
+        &self,
+        path: &StreamPath,
+    ) -> Result<Option<Retention>, StoreError> {
+        match self.read(&keys::retention(&path.owner, &path.id)).await {
+            Err(StoreError::Malformed { .. }) => Ok(Some(Retention::default())),
+            retention => retention,
+        }
+    }
+
+    pub async fn write_newest_broadcast(
+        &self,
+        path: &StreamPath,
+        job: JobId,
+    ) -> Result<(), StoreError> {
+        self.write(&keys::newest_broadcast(&path.owner, &path.id), &NewestBroadcast { job }).await
     }
 
     pub async fn replace_stream_key(&self, path: &StreamPath) -> Result<StreamWithKey, Error> {

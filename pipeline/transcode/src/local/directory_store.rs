@@ -90,6 +90,7 @@ impl Store for DirectoryStore {
 
     async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, Failure> {
         let file = allow_missing(File::open(self.path(key)))?;
+        let file = file.filter(|file| file.metadata().is_ok_and(|own| own.len() >= range.end));
         Ok(file.ok_or_else(|| Failure::missing(key))?.read(range)?.into())
     }
 

@@ -12,15 +12,15 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
 use vp_jobs::plan::PlannedBroadcast;
-use vp_jobs::records::{Closed, State};
 use vp_jobs::tasks::Request;
 use vp_jobs::{JobId, Plan, keys};
 use vp_media::container::Slice;
 use vp_media::encode::command::Commands;
 use vp_media::encode::files::{INPUT, WATERMARK};
+use vp_media::live;
 use vp_media::model::renditions::Renditions;
 use vp_media::model::source::Source;
-use vp_media::model::task::{Extent, Input, Work};
+use vp_media::model::task::{Extent, Input};
 use vp_media::package::attempts::rename_for_attempt;
 use vp_media::package::collect::{Artifact, Collector};
 use vp_media::package::file::File;
@@ -53,18 +53,16 @@ pub struct Attempt<'a> {
 
 impl<'a> Attempt<'a> {
     pub fn new(transcoder: &'a Transcoder, request: &'a Request) -> Result<Self, Failure> {
-        let Request { plan, task, nice, dropped_renditions, needs_all_tracks, .. } = request;
+        let Request { plan, task, nice, needs_all_tracks, .. } = request;
         let mut tools = Tools::new(plan.spec.limits)?;
         tools.nice = *nice;
-        let is_reduced = *dropped_renditions > 0 && matches!(task.work, Work::Live { .. });
 
         Ok(Self {
             transcoder,
             store: &transcoder.store,
             plan,
             job: &plan.job,
-            // A report under the task's name would claim that a live segment has all renditions.
-            name: if is_reduced { "reduced" } else { &task.name },
+            name: &task.name,
             tools,
             upload_bytes: Cell::new(0),
             needs_all_tracks: *needs_all_tracks,
@@ -93,8 +91,14 @@ impl<'a> Attempt<'a> {
     pub fn output_key(&self, name: &str) -> String {
         match self.plan.destination {
             Some(_) => keys::staged(self.job, name),
+            None if self.is_joining() && name == keys::JOINED_NAME => keys::joined(self.job),
             None => keys::output(self.job, name),
         }
+    }
+
+    /// Whether the job is a recording or an export that has no file to transcode yet.
+    pub fn is_joining(&self) -> bool {
+        self.plan.upload().is_err()
     }
 
     /// The source as it was probed for the plan.
@@ -109,6 +113,10 @@ impl<'a> Attempt<'a> {
     /// The renditions that the recipe makes of [`Self::source`].
     pub fn renditions(&self) -> Result<Renditions, Failure> {
         Ok(Renditions::new(&self.plan.spec.recipe, self.source()?)?)
+    }
+
+    pub fn plan_live_renditions(&self) -> Result<Renditions, Failure> {
+        Ok(live::plan_renditions(&self.plan.spec.recipe, self.source()?)?)
     }
 
     /// Creates another scratch directory, with tools that are like those of the attempt.
@@ -294,12 +302,7 @@ impl<'a> Attempt<'a> {
             return Ok(());
         }
 
-        // A failed broadcast keeps them, because they are the only copy of its last minutes.
-        let closed = self.store.read_intact::<Closed>(&keys::closed(self.job)).await?;
-        let has_failed = closed.is_some_and(|closed| closed.result.state == State::Failed);
-        if !has_failed || self.plan.broadcast().is_none() {
-            self.store.delete_all(&keys::work(self.job)).await?;
-        }
+        self.store.delete_all(&keys::work(self.job)).await?;
         Err(Failure::Cancelled)
     }
 }

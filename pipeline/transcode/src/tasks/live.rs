@@ -1,193 +1,156 @@
-//! Encodes the segments of a broadcast.
+//! Encodes a segment of a broadcast: its disposable renditions, and the result of any transform.
 
-use std::fs;
-
-use vp_jobs::keys;
+use vp_jobs::segment::Segment;
 use vp_jobs::tasks::{Outcome, Request};
-use vp_media::encode::files::{AUDIO_INPUT, INPUT};
-use vp_media::encode::live::{LiveCommands, LiveInputs};
+use vp_jobs::{JobId, keys};
+use vp_media::encode::files::INPUT;
+use vp_media::encode::live::LiveCommands;
+use vp_media::encode::passes::Pass;
 use vp_media::live;
 use vp_media::model::function::EntryPoint;
 use vp_media::model::live_chunk::LiveChunk;
-use vp_media::model::losses::{Loss, Losses};
-use vp_media::model::renditions::Renditions;
-use vp_media::package::collect::{Artifact, Collector};
-use vp_media::package::hls::{LIVE, LIVE_PREFIX, write_live_master};
+use vp_media::model::losses::Loss;
+use vp_media::package::live::{LIVE_PREFIX, PackedTrack};
 use vp_media::package::report::Report;
 
 use super::attempt::Attempt;
 use super::function::{self, FunctionFailure};
-use super::live_input::{fetch_surroundings, read_input};
+use super::live_input::LiveInput;
 use crate::failure::Failure;
+use crate::segments::{NewSegment, Segments};
 
-/// What the passes of a chunk have made.
+#[derive(Default)]
 struct Encoded {
+    /// These follow the indexes of the renditions.
+    videos: Vec<PackedTrack>,
+    /// It lists only what is lost.
     report: Report,
-    artifacts: Vec<Artifact>,
     /// Why some or all frames are black.
     function_failure: Option<FunctionFailure>,
 }
 
-/// Encodes one segment. Lost or damaged input must not fail the broadcast, so black frames or
-/// silence take its place.
-pub async fn encode_chunk(
+/// Video that cannot be decoded must not fail the broadcast, so black frames take its place.
+pub async fn encode_segment(
     attempt: &Attempt<'_>,
     request: &Request,
-    chunk: &LiveChunk,
-    sha256: &str,
+    number: u64,
 ) -> Result<Outcome, Failure> {
-    // The driver takes the blocks from a task that it has given up. Otherwise they can include
-    // those of later segments, which a transform waits for.
-    let mut own_blocks = request.task.blocks.clone();
-    if (own_blocks.is_empty() || attempt.plan.spec.recipe.transform.is_some())
-        && let Some(segment) = attempt.transcoder.find_segment(attempt.job, chunk.number).await?
-    {
-        own_blocks = segment.task.blocks;
+    let mut input = LiveInput::new(attempt);
+    // Nothing can be made of a segment that has expired, and the archive reports its gap.
+    let Some((stored, object)) = input.fetch(number).await? else { return Ok(Outcome::default()) };
+    let chunk = &stored.record.chunk;
+    let renditions = attempt.plan_live_renditions()?;
+    let indexes = live::list_encoded(&renditions, request.first_rendition);
+
+    let mut encoded = Encoded::default();
+    if chunk.sent.count > 0 {
+        let has_video = !request.is_given_up && input.write_video(chunk, INPUT).await?;
+        let around = input.fetch_surroundings(&renditions, chunk, EntryPoint::Transform).await?;
+        let source = attempt.source()?;
+        let job = attempt.commands(source, &renditions);
+        let commands = LiveCommands { job, track: live::video_track(source)?, around: &around };
+        encoded = Box::pin(encode_or_blacken(attempt, &commands, &indexes, has_video)).await?;
     }
-    let is_given_up = request.task.blocks.is_empty() && !own_blocks.is_empty();
 
-    let input = read_input(attempt, &own_blocks, sha256).await?;
-    let (video, audio) = input
-        .as_ref()
-        .and_then(|input| input.split_at_checked(chunk.video_bytes as usize))
-        .unwrap_or_default();
-    // The video or its transform is the likely cause, so the audio gets another chance.
-    let video = if is_given_up { &[] } else { video };
-    fs::write(attempt.tools.scratch.path(INPUT), video)?;
-    fs::write(attempt.tools.scratch.path(AUDIO_INPUT), audio)?;
-
-    let source = attempt.source()?;
-    let renditions = live::plan_renditions(&attempt.plan.spec.recipe, source)?;
-    let around = fetch_surroundings(attempt, &renditions, chunk, EntryPoint::Transform).await?;
-    let job = attempt.commands(source, &renditions);
-    let commands = LiveCommands { job, track: live::video_track(source)?, around: &around };
-    let encode = |inputs| encode_or_blacken(attempt, &commands, request.dropped_renditions, inputs);
-
-    let available = LiveInputs {
-        // Copied video is not decoded, so it cannot be why ffmpeg fails.
-        has_video: !video.is_empty() && !renditions.copies_video(),
-        has_audio: !audio.is_empty(),
-    };
-    let mut result = Box::pin(encode(available)).await;
-    let mut has_lost_input = input.is_none() || is_given_up;
-    for inputs in list_fallbacks(available) {
-        let is_undecodable = matches!(result, Err(Failure::Bad(_) | Failure::Crashed(_)));
-        if (is_given_up && result.is_err()) || (is_undecodable && attempt.try_degrade()) {
-            result = Box::pin(encode(inputs)).await;
-            has_lost_input = true;
+    let Encoded { mut videos, mut report, function_failure } = encoded;
+    if indexes.contains(&0) {
+        let keeps_captions = renditions.transform().is_none();
+        report.has_lost_closed_captions = stored.record.has_closed_captions && !keeps_captions;
+        if let Some(FunctionFailure { reason, .. }) = &function_failure {
+            // Viewers can read a segment's report, and an exception can quote the original.
+            report.function_failure = Some("The transform has failed.".to_owned());
+            let key = name_failure_key(attempt.job, number);
+            attempt.store.put_if_absent(&key, serde_json::to_vec(reason)?.into()).await?;
         }
+        let segment = NewSegment {
+            record: describe_encoded(&stored.record, keeps_captions),
+            report,
+            video: (!videos.is_empty()).then(|| videos.remove(0)),
+            audio: stored.extract_audio(&object),
+        };
+        // A function need not be deterministic, so the first attempt counts.
+        attempt.ensure_open().await?;
+        Segments::archived(&**attempt.store, attempt.job).add(&segment).await?;
     }
-
-    let Encoded { mut report, artifacts, function_failure } = result?;
-    report.function_failure = function_failure.as_ref().map(|failure| failure.reason.clone());
-    if has_lost_input {
-        report.losses = Losses::default();
-        report.losses.add(Loss::EmptySegments, 1);
-    }
-
-    let (init_segments, segments) =
-        artifacts.into_iter().partition(|artifact| artifact.ranges.is_empty());
-    store_shared_files(attempt, &renditions, &report, init_segments).await?;
-    store_segments(attempt, &renditions, report, segments).await?;
+    store_disposable(attempt, number, videos).await?;
     Ok(function_failure.map(FunctionFailure::into_outcome).unwrap_or_default())
 }
 
-/// Writes what players need for all segments, unless it exists. A broadcast can outlast these
-/// files, because intermediate files expire.
-async fn store_shared_files(
+/// This report has the reason why the transform has failed on a segment.
+pub fn name_failure_key(job: &JobId, number: u64) -> String {
+    keys::report(job, &format!("transform-failure-{number}"))
+}
+
+/// Describes the segment that takes the place of an original in the archive.
+fn describe_encoded(original: &Segment, keeps_captions: bool) -> Segment {
+    let chunk = LiveChunk {
+        is_dependent: false,
+        first_input: original.number,
+        has_parameter_sets: false,
+        ..original.chunk.clone()
+    };
+    let has_closed_captions = original.has_closed_captions && keeps_captions;
+    Segment { chunk, has_closed_captions, is_playable: true, task: None, ..original.clone() }
+}
+
+async fn store_disposable(
     attempt: &Attempt<'_>,
-    renditions: &Renditions,
-    report: &Report,
-    init_segments: Vec<Artifact>,
+    number: u64,
+    videos: Vec<PackedTrack>,
 ) -> Result<(), Failure> {
-    for Artifact { name, header, .. } in init_segments {
-        let key = keys::artifact(attempt.job, &name);
+    for PackedTrack { encoded, init_segment, media_segment } in videos {
+        // A broadcast can outlast this file, because intermediate files expire.
+        let key = keys::artifact(attempt.job, &encoded.rendition.initialization_artifact());
         if attempt.store.get(&key).await?.is_none() {
-            attempt.store.write(&key, header).await?;
+            attempt.store.write(&key, init_segment).await?;
         }
+        let name = encoded.rendition.segment_artifact(LIVE_PREFIX, number);
+        attempt.store.write(&keys::artifact(attempt.job, &name), media_segment).await?;
     }
-
-    // Only decoding reveals closed captions, and not every segment has some.
-    let has_captions = report.has_closed_captions && renditions.transform().is_none();
-    let master = write_live_master(renditions, has_captions);
-    let key = keys::artifact(attempt.job, LIVE);
-    let stored = attempt.store.get(&key).await?;
-    if stored.is_none_or(|stored| has_captions && stored != master) {
-        attempt.store.write(&key, master).await?;
-    }
-    Ok(())
+    attempt.ensure_open().await
 }
 
-async fn store_segments(
-    attempt: &Attempt<'_>,
-    renditions: &Renditions,
-    mut report: Report,
-    artifacts: Vec<Artifact>,
-) -> Result<(), Failure> {
-    let segments = report.encoded.iter_mut().flat_map(|encoded| &mut encoded.segments);
-    for (segment, artifact) in segments.zip(&artifacts) {
-        segment.crc32 = Some(crc32fast::hash(&attempt.tools.scratch.read_artifact(artifact)?));
-    }
-
-    if renditions.transform().is_some() {
-        attempt.store_video_results(renditions, report, artifacts).await
-    } else {
-        attempt.store_results(&report, &artifacts).await
-    }
-}
-
-/// Lists the ways to leave out some of the available inputs, the best one first.
-fn list_fallbacks(available: LiveInputs) -> Vec<LiveInputs> {
-    let only_video = LiveInputs { has_video: true, has_audio: false };
-    let only_audio = LiveInputs { has_video: false, has_audio: true };
-    let nothing = LiveInputs { has_video: false, has_audio: false };
-    match (available.has_video, available.has_audio) {
-        (true, true) => vec![only_video, only_audio, nothing],
-        (true, false) | (false, true) => vec![nothing],
-        (false, false) => Vec::new(),
-    }
-}
-
-/// If the transform cannot go on, the segment is encoded without opening its video, so that no
-/// unprocessed frame can get out.
 async fn encode_or_blacken(
     attempt: &Attempt<'_>,
     commands: &LiveCommands<'_>,
-    dropped_renditions: usize,
-    inputs: LiveInputs,
+    indexes: &[usize],
+    has_video: bool,
 ) -> Result<Encoded, Failure> {
-    let result = encode_inputs(attempt, commands, dropped_renditions, inputs).await;
-    let Err(Failure::Function { reason, traceback }) = result else { return result };
-
-    let only_audio = LiveInputs { has_video: false, ..inputs };
-    let mut black = encode_inputs(attempt, commands, dropped_renditions, only_audio).await?;
-    // No frame counts as undecodable, because none was tried.
-    black.report.losses = Losses::default();
-    Ok(Encoded { function_failure: Some(FunctionFailure { reason, traceback }), ..black })
-}
-
-async fn encode_inputs(
-    attempt: &Attempt<'_>,
-    commands: &LiveCommands<'_>,
-    dropped_renditions: usize,
-    inputs: LiveInputs,
-) -> Result<Encoded, Failure> {
-    let mut exits = Vec::new();
+    let chunk = commands.around.chunk;
     let mut function_failure = None;
-    for pass in commands.list_passes(dropped_renditions, inputs) {
-        let (exit, failure) = function::run_checked(attempt, pass).await?;
-        exits.push(exit);
-        function_failure = failure;
+    if has_video {
+        match encode(attempt, commands, commands.create_video_pass(indexes), indexes).await {
+            Ok(mut encoded) => {
+                let frames = encoded.videos.first().map_or(0, PackedTrack::count_samples);
+                let undecoded = chunk.sent.count.saturating_sub(frames);
+                encoded.report.losses.add(Loss::UndecodedFrames, undecoded);
+                return Ok(encoded);
+            }
+            Err(Failure::Function { reason, traceback }) => {
+                function_failure = Some(FunctionFailure { reason, traceback });
+            }
+            Err(Failure::Bad(_) | Failure::Crashed(_)) if attempt.try_degrade() => {}
+            Err(failure) => return Err(failure),
+        }
     }
 
-    // The artifacts of all tasks share a prefix, so that the web app can compute their names.
-    let LiveCommands { job, track, around } = commands;
-    let collector = Collector::new(job.source, job.renditions, &attempt.tools.scratch, LIVE_PREFIX);
-    let (mut report, artifacts) =
-        collector.collect_live_chunk(track, around.chunk, dropped_renditions)?;
+    let mut black = encode(attempt, commands, commands.create_black_pass(indexes), indexes).await?;
+    black.report.losses.add(Loss::EmptySegments, function_failure.is_none().into());
+    Ok(Encoded { function_failure, ..black })
+}
 
-    let is_damaged = exits.iter().any(|exit| exit.has_skipped_packets);
-    report.losses.add(Loss::DamagedSegments, is_damaged.into());
-    report.has_closed_captions = exits.iter().any(|exit| exit.has_closed_captions);
-    Ok(Encoded { report, artifacts, function_failure })
+async fn encode(
+    attempt: &Attempt<'_>,
+    commands: &LiveCommands<'_>,
+    pass: Pass,
+    indexes: &[usize],
+) -> Result<Encoded, Failure> {
+    let (exit, function_failure) = function::run_checked(attempt, pass).await?;
+    let mut report = Report::default();
+    report.losses.add(Loss::DamagedSegments, exit.has_skipped_packets.into());
+
+    let collector = attempt.collector(&commands.job);
+    let collect = |index: &usize| collector.collect_live_video(commands.around.chunk, *index);
+    let videos = indexes.iter().map(collect).collect::<Result<_, _>>()?;
+    Ok(Encoded { videos, report, function_failure })
 }

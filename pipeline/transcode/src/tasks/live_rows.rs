@@ -7,34 +7,34 @@ use std::io::Read;
 
 use serde::Deserialize;
 use vp_jobs::keys;
-use vp_jobs::tasks::{Outcome, Task};
+use vp_jobs::tasks::Outcome;
 use vp_media::encode::files::{INPUT, rows_file};
 use vp_media::encode::live::LiveCommands;
 use vp_media::live;
 use vp_media::model::function::EntryPoint;
 use vp_media::model::renditions::{Package, Renditions};
 use vp_media::package::collect::MAX_ROWS_BYTES;
-use vp_media::package::report::Report;
 
 use super::attempt::Attempt;
 use super::function::{self, FunctionFailure};
-use super::live_input::{fetch_surroundings, fetch_video};
+use super::live_input::LiveInput;
 use crate::failure::Failure;
-use crate::live::require_chunk;
 use crate::runner::shorten;
 
 const LOST_INPUT: &str =
     "A function got no frames, because they were lost or could not be decoded.";
+pub const EXPIRED_INPUT: &str =
+    "The video was deleted before the function reached it. Allow more workers, or speed it up.";
 const GIVEN_UP: &str = "A function could not run, because its task failed on every attempt. \
     It may need more memory than the workers have.";
 
 pub async fn write_rows(
     attempt: &Attempt<'_>,
-    task: &Task,
     number: u64,
+    is_given_up: bool,
 ) -> Result<Outcome, Failure> {
     let source = attempt.source()?;
-    let renditions = live::plan_renditions(&attempt.plan.spec.recipe, source)?;
+    let renditions = attempt.plan_live_renditions()?;
     let to_key = |name| keys::live_rows(attempt.job, name, &number.to_string());
 
     // A new driver repeats the tasks that were done out of order.
@@ -42,19 +42,20 @@ pub async fn write_rows(
     for (name, _) in list_rows_outputs(&renditions) {
         is_done = is_done && attempt.store.get(&to_key(name)).await?.is_some();
     }
-    // If the record is lost, `pack` replaces it and asks for this task again.
-    let segment = attempt.transcoder.find_segment(attempt.job, number).await?;
-    let Some(segment) = segment.filter(|_| !is_done) else { return Ok(Outcome::default()) };
-    let chunk = require_chunk(&segment)?;
+    if is_done {
+        return Ok(Outcome::default());
+    }
 
-    // The driver takes the blocks from a task that it has given up.
-    let gap_reason = if task.blocks.is_empty() && !segment.task.blocks.is_empty() {
+    let mut input = LiveInput::new(attempt);
+    // If the segment is gone, `pack` writes its gap.
+    let Some((stored, _)) = input.fetch(number).await? else { return Ok(Outcome::default()) };
+    let chunk = &stored.record.chunk;
+    let gap_reason = if is_given_up {
         Some(GIVEN_UP)
     } else {
-        let has_video = fetch_video(attempt, &segment, INPUT).await?;
-        (!has_video).then_some(LOST_INPUT)
+        (!input.write_video(chunk, INPUT).await?).then_some(LOST_INPUT)
     };
-    let around = fetch_surroundings(attempt, &renditions, chunk, EntryPoint::Rows).await?;
+    let around = input.fetch_surroundings(&renditions, chunk, EntryPoint::Rows).await?;
     let job = attempt.commands(source, &renditions);
     let commands = LiveCommands { job, track: live::video_track(source)?, around: &around };
 
@@ -72,13 +73,8 @@ pub async fn write_rows(
         first_failure = first_failure.or(failure);
     }
 
-    let Some(failure) = first_failure else {
-        attempt.ensure_open().await?;
-        return Ok(Outcome::default());
-    };
-    let function_failure = Some(failure.reason.clone());
-    attempt.store_report(&Report { function_failure, ..Report::default() }).await?;
-    Ok(failure.into_outcome())
+    attempt.ensure_open().await?;
+    Ok(first_failure.map(FunctionFailure::into_outcome).unwrap_or_default())
 }
 
 /// Lists the name of each `rows` output with the index of its function, in the order of the plan.
@@ -89,7 +85,7 @@ pub fn list_rows_outputs(renditions: &Renditions) -> impl Iterator<Item = (&str,
     })
 }
 
-/// Finds the first failure in the rows of an attempt, which may have died before its report.
+/// Finds the first failure in the rows of a segment.
 pub fn find_gap(rows: &[u8]) -> Option<FunctionFailure> {
     #[derive(Deserialize)]
     struct GapRow {

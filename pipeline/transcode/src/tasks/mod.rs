@@ -7,6 +7,7 @@ mod delivery;
 mod encode;
 mod function;
 mod indexing;
+mod layout;
 mod live;
 mod live_input;
 mod live_rows;
@@ -81,11 +82,9 @@ impl Transcoder {
             Work::Part(part) => outputs::write_part(attempt, part).await?,
 
             // These tasks are done even if their function fails, and their outcomes say so.
-            Work::Live { chunk, sha256 } => {
-                return live::encode_chunk(attempt, request, chunk, sha256).await;
-            }
+            Work::Live { number } => return live::encode_segment(attempt, request, *number).await,
             Work::LiveRows { number } => {
-                return live_rows::write_rows(attempt, &request.task, *number).await;
+                return live_rows::write_rows(attempt, *number, request.is_given_up).await;
             }
 
             Work::Pack => {

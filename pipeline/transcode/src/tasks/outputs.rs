@@ -14,17 +14,16 @@ use std::slice;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
-use vp_jobs::plan::PlannedInput;
+use vp_jobs::plan::{Joined, PlannedInput};
 use vp_jobs::records::{AudioSummary, Output, VideoSummary};
-use vp_jobs::tasks::{ASSEMBLE_TASK, Finished, Outcome, Task, Tasks};
-use vp_jobs::{hash, keys};
+use vp_jobs::tasks::{ASSEMBLE_TASK, Finished, Outcome, Sequel, Task, Tasks};
+use vp_jobs::{JobId, hash, keys};
 use vp_media::encode::command::tile_sheets;
 use vp_media::encode::files::{sheet_file, stills_file};
 use vp_media::model::renditions::Renditions;
-use vp_media::model::source::Source;
 use vp_media::model::stills::Purpose;
-use vp_media::model::task::{CaptionStep, Extent, Part, UNCHUNKED_TASK, Work};
-use vp_media::package::assemble::{self, Assembly, Sheets, Speech};
+use vp_media::model::task::{CaptionStep, Extent, JobSpec, Part, UNCHUNKED_TASK, Work};
+use vp_media::package::assemble::{self, Sheets, Speech};
 use vp_media::package::collect::Artifact;
 use vp_media::package::file::File;
 use vp_media::package::padding::find_gaps;
@@ -33,14 +32,18 @@ use vp_media::package::report::Report;
 use vp_media::package::stills::choose_poster;
 
 use super::attempt::Attempt;
+use super::layout::Layout;
 use super::padding;
-use super::recording::{self, Layout};
+use super::recording;
 use crate::failure::Failure;
 use crate::scratch::Scratch;
 use crate::task_list::create_caption_task;
 
 /// This estimate is high because a machine's first caption task also fetches the model.
 const CAPTION_SPLIT_COST_S: f64 = 20.0;
+
+/// A recording or an export assembles twice, so the first report has this name.
+const JOIN_REPORT: &str = "join";
 
 #[derive(Serialize, Deserialize)]
 pub struct AssembleReport {
@@ -52,6 +55,7 @@ pub struct AssembleReport {
     pub speech: Option<Speech>,
     /// The HLS outputs to which these captions are added.
     pub presentations: Vec<Presentation>,
+    sequel: Option<JobSpec>,
 }
 
 impl AssembleReport {
@@ -59,13 +63,21 @@ impl AssembleReport {
         self.finished.outputs.iter().any(|output| output.name == name)
     }
 
-    /// Says what comes next: the parts, or else the end of the job, perhaps followed by captions.
-    fn into_outcome(self) -> Outcome {
+    /// Says what comes next: the parts, the sequel, or the end of the job and perhaps captions.
+    fn into_outcome(mut self, job: &JobId) -> Outcome {
         if !self.parts.is_empty() {
             let create = |part| Task::new(&name_part_task(&part), 0.0, Work::Part(part));
             let parts = self.parts.into_iter().map(create).collect();
             let complete = Task::new("complete", 0.0, Work::Complete);
             return Outcome { stages: vec![parts, vec![complete]], ..Outcome::default() };
+        }
+
+        if let Some(spec) = self.sequel {
+            let joined =
+                self.finished.outputs.extract_if(.., |output| output.name == keys::JOINED_NAME);
+            let upload = recording::describe_joined(job, joined.map(|file| file.bytes).sum());
+            let sequel = Sequel { joined: Joined { upload, finished: self.finished }, spec };
+            return Outcome { sequel: Some(sequel), ..Outcome::default() };
         }
 
         let mut stages = Vec::new();
@@ -113,7 +125,8 @@ pub async fn finish_unchunked(
         Some(assembled) => assembled,
         None => {
             attempt.keep_artifacts(artifacts);
-            let assembled = write_outputs(attempt, source, &renditions, assembly).await?;
+            let assembled =
+                write_outputs(attempt, Layout::new(source, &renditions, assembly)).await?;
             let key = keys::report(attempt.job, ASSEMBLE_TASK);
             attempt.store.get_or_insert(&key, assembled).await?
         }
@@ -124,25 +137,33 @@ pub async fn finish_unchunked(
     attempt.store_report(&report).await?;
 
     // A huge JPEG can still need parts, and the driver expects such stages from `assemble`.
-    Ok(if assembled.parts.is_empty() { assembled.into_outcome() } else { Outcome::default() })
+    Ok(if assembled.parts.is_empty() {
+        assembled.into_outcome(attempt.job)
+    } else {
+        Outcome::default()
+    })
 }
 
 /// Writes the small outputs, and divides the large ones into parts.
 pub async fn assemble(attempt: &Attempt<'_>) -> Result<Outcome, Failure> {
-    if let Some(report) = attempt.find_report::<AssembleReport>(ASSEMBLE_TASK).await? {
-        return Ok(report.into_outcome());
+    if let Some(report) = attempt.find_report::<AssembleReport>(name_report(attempt)).await? {
+        return Ok(report.into_outcome(attempt.job));
     }
 
-    let Layout { source, renditions, assembly } = match &attempt.plan.input {
-        PlannedInput::Upload(_) => lay_out_upload(attempt).await?,
-        PlannedInput::Broadcast(_) => recording::lay_out_recording(attempt).await?,
+    let layout = match &attempt.plan.input {
+        _ if !attempt.is_joining() => lay_out_upload(attempt).await?,
         PlannedInput::Export(export) => recording::lay_out_export(attempt, export).await?,
+        _ => recording::lay_out_recording(attempt).await?,
     };
-    let report = write_outputs(attempt, &source, &renditions, assembly).await?;
+    let report = write_outputs(attempt, layout).await?;
 
     // All parts must go to the same multipart uploads, so the first attempt's report counts.
-    let key = keys::report(attempt.job, ASSEMBLE_TASK);
-    Ok(attempt.store.get_or_insert(&key, report).await?.into_outcome())
+    let key = keys::report(attempt.job, name_report(attempt));
+    Ok(attempt.store.get_or_insert(&key, report).await?.into_outcome(attempt.job))
+}
+
+fn name_report(attempt: &Attempt<'_>) -> &'static str {
+    if attempt.is_joining() { JOIN_REPORT } else { ASSEMBLE_TASK }
 }
 
 async fn lay_out_upload(attempt: &Attempt<'_>) -> Result<Layout, Failure> {
@@ -163,16 +184,14 @@ async fn lay_out_upload(attempt: &Attempt<'_>) -> Result<Layout, Failure> {
     let commands = attempt.commands(source, &renditions);
     let paddings = padding::fill_gaps(attempt, &commands, &reports).await?;
     let assembly = assemble::assemble(source, &renditions, &reports, &paddings)?;
-    Ok(Layout { source: source.clone(), renditions, assembly })
+    Ok(Layout::new(source, &renditions, assembly))
 }
 
-async fn write_outputs(
-    attempt: &Attempt<'_>,
-    source: &Source,
-    renditions: &Renditions,
-    assembly: Assembly,
-) -> Result<AssembleReport, Failure> {
-    attempt.tools.limits.check_output(assembly.files.iter().map(File::bytes).sum())?;
+async fn write_outputs(attempt: &Attempt<'_>, layout: Layout) -> Result<AssembleReport, Failure> {
+    let Layout { assembly, duration_s, has_audio, sequel } = layout;
+    if !attempt.is_joining() {
+        attempt.tools.limits.check_output(assembly.files.iter().map(File::bytes).sum())?;
+    }
 
     let mut outputs = Vec::new();
     let mut parts = Vec::new();
@@ -190,16 +209,16 @@ async fn write_outputs(
     outputs.sort_by(|left, right| left.name.cmp(&right.name));
 
     let frames = assembly.frames;
-    let duration_s = (source.video_duration_s() * 1e6).round() / 1e6;
+    let duration_s = (duration_s * 1e6).round() / 1e6;
     let finished = Finished {
         warnings: assembly.warnings,
         tracks: assembly.tracks,
         outputs,
         video: (frames > 0).then_some(VideoSummary { frames, duration_s }),
-        audio: (!renditions.audios.is_empty()).then_some(AudioSummary { duration_s }),
+        audio: has_audio.then_some(AudioSummary { duration_s }),
     };
     let presentations = if assembly.speech.is_some() { assembly.presentations } else { Vec::new() };
-    Ok(AssembleReport { finished, parts, speech: assembly.speech, presentations })
+    Ok(AssembleReport { finished, parts, speech: assembly.speech, presentations, sequel })
 }
 
 /// Turns raw frames into JPEGs in a new scratch directory: posters, and sheets of tiles.
@@ -257,7 +276,7 @@ async fn write_small_output(attempt: &Attempt<'_>, file: &File) -> Result<Output
     }
 
     let is_stored = attempt.store.get(&output.key).await?.is_some_and(|stored| stored == body);
-    if !is_stored && attempt.find_report::<AssembleReport>(ASSEMBLE_TASK).await?.is_none() {
+    if !is_stored && attempt.find_report::<AssembleReport>(name_report(attempt)).await?.is_none() {
         // A job that is closed has no reports either.
         attempt.ensure_open().await?;
         attempt.store.put(&output.key, body, file.content_type()).await?;
@@ -317,7 +336,7 @@ pub async fn write_part(attempt: &Attempt<'_>, part: &Part) -> Result<(), Failur
 
 /// Completes the multipart uploads of all large outputs, and computes their hashes.
 pub async fn complete(attempt: &Attempt<'_>) -> Result<Outcome, Failure> {
-    let mut report: AssembleReport = attempt.read_report(ASSEMBLE_TASK).await?;
+    let mut report: AssembleReport = attempt.read_report(name_report(attempt)).await?;
     let all_parts = std::mem::take(&mut report.parts);
 
     for output in &mut report.finished.outputs {
@@ -330,5 +349,5 @@ pub async fn complete(attempt: &Attempt<'_>) -> Result<Outcome, Failure> {
         attempt.store.complete_multipart(&output.key, upload_id, etags).await?;
         output.sha256 = hash::digest_parts(part_reports.into_iter().map(|part| part.sha256));
     }
-    Ok(report.into_outcome())
+    Ok(report.into_outcome(attempt.job))
 }

@@ -1,137 +1,113 @@
-//! Lays out files from archives: the recording of a broadcast that has ended, or an export.
+//! Joins a range of an archive into files: the recording of a broadcast that has ended, or an
+//! export. If the recipe asks for more, one of the files becomes the input of the rest of the job.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
-use futures::{StreamExt, TryStreamExt, stream};
-use vp_jobs::archive::{ArchivePart, Series};
-use vp_jobs::plan::PlannedExport;
-use vp_jobs::{JobId, keys};
+use vp_jobs::archive::Series;
+use vp_jobs::input::Upload;
+use vp_jobs::plan::{PlannedExport, PlannedUpload};
+use vp_jobs::tasks::Tasks;
+use vp_jobs::{JobId, Recipe, keys};
 use vp_media::live;
-use vp_media::model::live_chunk::LiveChunk;
 use vp_media::model::losses::{Loss, Losses};
-use vp_media::model::renditions::{Package, Renditions};
-use vp_media::model::source::Source;
+use vp_media::model::task::JobSpec;
 use vp_media::model::time::format_duration;
 use vp_media::model::warning::{Warning, WarningCode};
-use vp_media::package::archive::{self, Excerpt, Recordings};
-use vp_media::package::assemble::{self, Assembly};
+use vp_media::package::archive::{self, Joining, Recording};
+use vp_media::package::assemble::Assembly;
+use vp_media::package::file::File;
 use vp_media::package::report::Report;
-use vp_media::package::warnings::list_warnings;
+use vp_media::package::warnings::list_live_warnings;
+use vp_media::plan::chunks::ChunkPlan;
+use vp_media::plan::job::{JobPlan, scale_limits};
 
 use super::attempt::Attempt;
-use crate::archive::{Archive, Contents};
+use super::layout::Layout;
+use super::live::name_failure_key;
+use super::live_rows::list_rows_outputs;
+use crate::archive::Archive;
+use crate::excerpt::{Excerpt, Lack};
 use crate::failure::Failure;
-use crate::store::CONCURRENT_REQUESTS;
+use crate::task_list::{list_indexing_stages, list_tasks};
 
 /// A broadcast is registered at most this long after its first frame.
 const MAX_REGISTRATION_DELAY_MS: u64 = 600_000;
 const ALL_TIME: Range<u64> = 0..u64::MAX;
 
-/// The files of a job, and what describes them.
-pub struct Layout {
-    pub source: Source,
-    pub renditions: Renditions,
-    pub assembly: Assembly,
-}
-
-/// What one broadcast has archived around an interval.
-struct Archived {
-    source: Source,
-    renditions: Renditions,
-    contents: Vec<Contents>,
-}
-
-/// A broadcast has no files if it is a camera's, which has a retention or runs for long.
 pub async fn lay_out_recording(attempt: &Attempt<'_>) -> Result<Layout, Failure> {
-    let archive = Archive { store: &**attempt.store, job: attempt.job, series: Series::Video };
     let planned = attempt.broadcast()?;
-    let source = attempt.source()?.clone();
-    let mut layout =
-        Layout { source, renditions: Renditions::default(), assembly: Assembly::default() };
-    if planned.retention.keep_s.is_some() {
-        return Ok(layout);
-    }
+    let rows_archive = Archive { store: &**attempt.store, job: attempt.job, series: Series::Rows };
+    let series = if planned.renditions == 0 { Series::Rows } else { Series::Video };
+    let main_archive = Archive { series, ..rows_archive };
 
-    let max_s = planned.max_recording_s;
-    if let Some(number) = archive.find_part(|part| part.end.time_s <= max_s).await?
-        && archive.read_next(number).await?.is_some()
-    {
-        let message = format!(
+    let duration_s = main_archive.find_end().await?.time_s;
+    if duration_s == 0.0 {
+        return Ok(explain_absence("Live ingest was interrupted before it had stored any video."));
+    }
+    if duration_s > planned.max_recording_s {
+        return Ok(explain_absence(&format!(
             "It has lasted longer than {}, so it is no single recording. It stays in the stream's \
              archive, from which you can export videos.",
-            format_duration(max_s)
-        );
-        layout.assembly.warnings.push(Warning::new(WarningCode::NotRecorded, message));
-        return Ok(layout);
+            format_duration(planned.max_recording_s)
+        )));
     }
 
-    let parts = archive.read_parts(&ALL_TIME).await?;
-    if parts.is_empty() {
-        let message = "Live ingest was interrupted before it had stored any video.";
-        layout.assembly.warnings.push(Warning::new(WarningCode::NotRecorded, message));
-        return Ok(layout);
+    let mut excerpt = Excerpt::read(main_archive, ALL_TIME).await?;
+    if let Some((number, first)) = excerpt.find_function_failure() {
+        let key = name_failure_key(attempt.job, number);
+        *first = attempt.store.read_intact(&key).await?.unwrap_or(first.clone());
     }
-    let contents = read_all_contents(archive, &parts).await?;
-    let unrecorded_s = measure_unrecorded_s(&parts, &contents, &ALL_TIME, false);
-    let archived = Archived::from_contents(contents)?;
-    let archived = archived.ok_or_else(|| Failure::missing("the content of the archive"))?;
-
-    let rows_archive = Archive { series: Series::Rows, ..archive };
-    let rows_parts = rows_archive.read_parts(&ALL_TIME).await?;
-    let rows_contents = read_all_contents(rows_archive, &rows_parts).await?;
-    let rows_contents = Vec::from_iter(rows_contents.into_iter().flatten());
-    archived.into_recording(&rows_contents, unrecorded_s, read_dropped(attempt).await?)
-}
-
-/// Sums up the losses of the segments that live ingest could not store.
-async fn read_dropped(attempt: &Attempt<'_>) -> Result<Losses, Failure> {
-    let mut losses = Losses::default();
+    let mut losses = excerpt.count_ingest_losses();
+    // If live ingest never returns, the driver ends the broadcast without its last segment.
+    losses.add(Loss::IngestFailures, (!excerpt.has_ended).into());
     for key in attempt.store.list(&keys::dropped(attempt.job, "")).await? {
         losses.merge(&attempt.store.read_intact(&key).await?.unwrap_or_default());
     }
-    Ok(losses)
+
+    let rows = Excerpt::read(rows_archive, ALL_TIME).await?;
+    let excerpts = if series == Series::Video { vec![excerpt] } else { Vec::new() };
+    let recipe = live::find_recording_recipe(&attempt.plan.spec.recipe);
+    let mut layout = lay_out(attempt, &excerpts, true, recipe).await?;
+
+    let warnings = &mut layout.assembly.warnings;
+    warnings.splice(0..0, losses.explain());
+    warnings.extend(list_live_warnings(&[], &Vec::from_iter(&rows.rows_reports)));
+    for (name, function) in list_rows_outputs(&attempt.plan_live_renditions()?) {
+        let extents = rows.rows_reports.iter().filter_map(|report| report.rows.get(&function));
+        let extents = extents.cloned().collect();
+        layout.assembly.files.push(File { name: name.to_owned(), header: Vec::new(), extents });
+    }
+    Ok(layout)
 }
 
 pub async fn lay_out_export(
     attempt: &Attempt<'_>,
     export: &PlannedExport,
 ) -> Result<Layout, Failure> {
-    let interval = export.from_unix_ms..export.to_unix_ms;
-    let mut broadcasts = Vec::new();
-    let mut unrecorded_s = 0.0;
+    let mut excerpts = Vec::new();
     for job in list_broadcasts(attempt, export).await? {
         let archive = Archive { store: &**attempt.store, job: &job, series: Series::Video };
-        let parts = archive.read_parts(&interval).await?;
-        let contents = read_all_contents(archive, &parts).await?;
-        let is_open = attempt.store.get(&keys::open(&job)).await?.is_some();
-        unrecorded_s += measure_unrecorded_s(&parts, &contents, &interval, is_open);
-        broadcasts.extend(Archived::from_contents(contents)?);
+        excerpts.push(Excerpt::read(archive, export.from_unix_ms..export.to_unix_ms).await?);
     }
-    broadcasts.retain(|archived| archived.list_chunks(&interval).next().is_some());
 
-    let excerpts: Vec<_> = broadcasts.iter().map(|archived| archived.select(&interval)).collect();
-    let recordings = archive::lay_out(live::MP4_STEM, &excerpts);
-    let Some(first) = broadcasts.first().filter(|_| !recordings.files.is_empty()) else {
-        return Err(Failure::bad_video("The stream's archive has no video from this time."));
-    };
+    let recipe = &attempt.plan.spec.recipe;
+    let is_plain = recipe.name == live::RECIPE;
+    // A recipe may hide what the plain copy would show.
+    let mut layout =
+        lay_out(attempt, &excerpts, is_plain, (!is_plain).then(|| recipe.clone())).await?;
+    if layout.assembly.files.is_empty() {
+        let causes = layout.assembly.warnings.iter().map(|warning| warning.message.as_str());
+        let sentences = ["The stream's archive has no video from this time."].into_iter();
+        return Err(Failure::bad_video(Vec::from_iter(sentences.chain(causes)).join(" ")));
+    }
 
     let mut losses = Losses::default();
-    losses.add(Loss::Reconnects, broadcasts.len() as u64 - 1);
-    for archived in &broadcasts {
-        losses.merge(&archived.count_ingest_losses(&interval));
-    }
-    let mut source =
-        live::with_duration(&first.source, recordings.duration_s, recordings.frames, 0.into());
-    source.warnings = losses.explain();
-
-    let chunks = excerpts.iter().flat_map(|excerpt| &excerpt.chunks);
-    let reports: Vec<Report> = chunks.map(|(_, report)| (*report).clone()).collect();
-    let mut warnings = list_warnings(&source, &first.renditions, &reports);
-    warnings.extend(explain_layout(&recordings, unrecorded_s));
-
-    let Recordings { files, frames, .. } = recordings;
-    let assembly = Assembly { files, frames, warnings, ..Assembly::default() };
-    Ok(Layout { source, renditions: first.renditions.clone(), assembly })
+    let shown = excerpts.iter().filter(|excerpt| !excerpt.select().shown.is_empty());
+    losses.add(Loss::Reconnects, shown.clone().count() as u64 - 1);
+    shown.for_each(|excerpt| losses.merge(&excerpt.count_ingest_losses()));
+    layout.assembly.warnings.splice(0..0, losses.explain());
+    Ok(layout)
 }
 
 /// Lists the broadcasts that may overlap an export, oldest first.
@@ -145,157 +121,103 @@ async fn list_broadcasts(
     for (job, submitted_unix_ms) in markers.iter().filter_map(|key| keys::parse_ranked_marker(key))
     {
         if submitted_unix_ms < export.to_unix_ms + MAX_REGISTRATION_DELAY_MS {
-            jobs.insert(0, job);
+            jobs.push(job);
         }
         if submitted_unix_ms < export.from_unix_ms {
             break;
         }
     }
+    jobs.reverse();
     Ok(jobs)
 }
 
-async fn read_all_contents(
-    archive: Archive<'_>,
-    parts: &[ArchivePart],
-) -> Result<Vec<Option<Contents>>, Failure> {
-    let reads = stream::iter(parts).map(|part| archive.read_contents(part));
-    reads.buffered(CONCURRENT_REQUESTS).try_collect().await
+/// Lays out the plain copies if they are wanted, and the input of any recipe.
+async fn lay_out(
+    attempt: &Attempt<'_>,
+    excerpts: &[Excerpt],
+    has_copies: bool,
+    recipe: Option<Recipe>,
+) -> Result<Layout, Failure> {
+    let selections: Vec<_> = excerpts.iter().map(Excerpt::select).collect();
+    let chunks = selections.iter().flat_map(|own| &own.chunks[own.shown.clone()]);
+    let shown = chunks.filter(|(chunk, _)| chunk.sent.count > 0);
+    let reports: Vec<&Report> = shown.map(|(_, report)| *report).collect();
+
+    let mut layout = Layout::default();
+    layout.assembly.warnings = list_live_warnings(&reports, &[]);
+    let mut messages = explain_lacks(excerpts);
+
+    if has_copies {
+        let recordings = archive::lay_out(live::MP4_STEM, &selections, Joining::ForPlayers);
+        if recordings.len() > 1 {
+            let count = recordings.len();
+            messages.push(format!("The format has changed, so there are {count} files."));
+        }
+        for Recording { file, frames, duration_s, has_audio } in recordings {
+            layout.assembly.files.push(file);
+            layout.assembly.frames += frames;
+            layout.duration_s += duration_s;
+            layout.has_audio |= has_audio;
+        }
+    }
+
+    if let Some(recipe) = recipe {
+        let mut inputs = archive::lay_out(live::MP4_STEM, &selections, Joining::ForFfmpeg);
+        inputs.sort_by(|one, other| one.duration_s.total_cmp(&other.duration_s));
+        if let Some(Recording { file, .. }) = inputs.pop() {
+            layout.sequel = Some(plan_sequel(attempt, recipe, file.bytes()).await?);
+            layout.assembly.files.push(File { name: keys::JOINED_NAME.to_owned(), ..file });
+        }
+        if !inputs.is_empty() {
+            messages.push(format!(
+                "The codec or the audio format has changed, so the recipe's outputs have only the \
+                 longest part, and lack {}.",
+                format_duration(inputs.iter().map(|input| input.duration_s).sum())
+            ));
+        }
+    }
+
+    let warn = |message| Warning::new(WarningCode::NotRecorded, message);
+    layout.assembly.warnings.extend(messages.into_iter().map(warn));
+    Ok(layout)
 }
 
-/// Returns how much of a broadcast's video in the interval the archive lacks.
-fn measure_unrecorded_s(
-    parts: &[ArchivePart],
-    contents: &[Option<Contents>],
-    interval: &Range<u64>,
-    is_open: bool,
-) -> f64 {
-    let (Some(first), Some(last)) = (parts.first(), parts.last()) else { return 0.0 };
-    let measure_overlap_s = |span: Range<u64>| {
-        span.end.min(interval.end).saturating_sub(span.start.max(interval.start)) as f64 / 1000.0
+/// Stores the tasks with which the job goes on as that of an upload does, and returns its spec.
+async fn plan_sequel(
+    attempt: &Attempt<'_>,
+    recipe: Recipe,
+    bytes: u64,
+) -> Result<JobSpec, Failure> {
+    let upload = describe_joined(attempt.job, bytes);
+    let unchunked_cost_s = JobPlan::from_file_size(bytes).unchunked_cost_s;
+    let tasks = Tasks {
+        indexing: list_indexing_stages(&upload, Vec::new(), false),
+        ..list_tasks(&upload, &ChunkPlan::default(), unchunked_cost_s, false)
     };
+    // A late attempt must not replace the tasks that the sequel has planned since.
+    attempt.store.get_or_insert(&keys::tasks(attempt.job), tasks).await?;
 
-    let expired_s = measure_overlap_s(0..first.start.unix_ms).min(first.start.time_s);
-    // An index between two others is damaged.
-    let holes_s = parts.windows(2).map(|pair| pair[1].start.time_s - pair[0].end.time_s);
-    let mut unrecorded_s = expired_s + holes_s.sum::<f64>();
-    for (part, contents) in parts.iter().zip(contents) {
-        if contents.as_ref().is_none_or(|contents| contents.reports.is_empty()) {
-            unrecorded_s += measure_overlap_s(part.start_unix_ms..part.end.unix_ms);
-        }
-    }
-
-    let last_chunk = contents.last().and_then(|contents| contents.as_ref()?.chunks.last());
-    if is_open && !last_chunk.is_some_and(LiveChunk::is_end_marker) {
-        unrecorded_s += measure_overlap_s(last.end.unix_ms..u64::MAX);
-    }
-    unrecorded_s
+    let limits = attempt.plan.spec.limits;
+    Ok(JobSpec { recipe, limits: scale_limits(limits, bytes).unwrap_or(limits), source: None })
 }
 
-fn overlaps(chunk: &LiveChunk, interval: &Range<u64>) -> bool {
-    let span = chunk.span_unix_ms();
-    span.start < interval.end && interval.start <= span.end.saturating_sub(1).max(span.start)
+pub fn describe_joined(job: &JobId, bytes: u64) -> PlannedUpload {
+    let object = Upload::from_joined(job, bytes);
+    PlannedUpload { object, block_bytes: bytes, block_sha256: Vec::new() }
 }
 
-fn explain_layout(recordings: &Recordings, unrecorded_s: f64) -> Vec<Warning> {
-    let mut messages = Vec::new();
-    if unrecorded_s > 0.0 {
-        messages.push(format!(
-            "The recording lacks {} that the archive does not have, because the quota was full, \
-             or because the video has expired, is damaged or is not archived yet.",
-            format_duration(unrecorded_s)
-        ));
+fn explain_lacks(excerpts: &[Excerpt]) -> Vec<String> {
+    let mut totals_s: BTreeMap<Lack, f64> = BTreeMap::new();
+    for (lack, duration_s) in excerpts.iter().flat_map(|excerpt| &excerpt.lacks_s) {
+        *totals_s.entry(*lack).or_default() += duration_s;
     }
-    if recordings.files.len() > 1 {
-        let count = recordings.files.len();
-        messages.push(format!("The format has changed, so there are {count} files."));
-    }
-    messages.into_iter().map(|message| Warning::new(WarningCode::NotRecorded, message)).collect()
+    let explain = |(lack, duration_s): (Lack, f64)| {
+        format!("The recording lacks {}, because {}.", format_duration(duration_s), lack.explain())
+    };
+    totals_s.into_iter().map(explain).collect()
 }
 
-impl Archived {
-    /// Returns `None` if nothing is left of these parts.
-    fn from_contents(contents: Vec<Option<Contents>>) -> Result<Option<Self>, Failure> {
-        let contents: Vec<Contents> = contents.into_iter().flatten().collect();
-        let Some(Contents { spec, .. }) = contents.first() else { return Ok(None) };
-        let source = spec.source.clone().ok_or_else(|| Failure::missing("the archive's source"))?;
-        let renditions = live::plan_renditions(&spec.recipe, &source)?;
-        Ok(Some(Self { source, renditions, contents }))
-    }
-
-    fn list_chunks(&self, interval: &Range<u64>) -> impl Iterator<Item = &LiveChunk> {
-        let chunks = self.contents.iter().flat_map(|contents| &contents.chunks);
-        chunks.filter(|chunk| overlaps(chunk, interval))
-    }
-
-    fn select(&self, interval: &Range<u64>) -> Excerpt<'_> {
-        let recorded = self.contents.iter().flat_map(|part| part.chunks.iter().zip(&part.reports));
-        Excerpt {
-            source: &self.source,
-            renditions: &self.renditions,
-            chunks: recorded.clone().filter(|(chunk, _)| overlaps(chunk, interval)).collect(),
-            audio_reports: recorded.map(|(_, report)| report).collect(),
-        }
-    }
-
-    /// Each chunk has the running total, including what was lost just before it.
-    fn count_ingest_losses(&self, interval: &Range<u64>) -> Losses {
-        let chunks: Vec<_> = self.list_chunks(interval).collect();
-        let (Some(first), Some(last)) = (chunks.first(), chunks.last()) else {
-            return Losses::default();
-        };
-        if first.number == 0 {
-            return last.totals.losses.clone();
-        }
-
-        let mut all_chunks = self.contents.iter().flat_map(|contents| &contents.chunks);
-        let previous = all_chunks.find(|chunk| chunk.number + 1 == first.number);
-        last.totals.losses.since(&previous.unwrap_or(first).totals.losses)
-    }
-
-    fn into_recording(
-        self,
-        rows_contents: &[Contents],
-        unrecorded_s: f64,
-        mut losses: Losses,
-    ) -> Result<Layout, Failure> {
-        let last_chunk = self.list_chunks(&ALL_TIME).last();
-        let last_chunk = last_chunk.ok_or_else(|| Failure::missing("the archive's last chunk"))?;
-        let totals = &last_chunk.totals;
-        let duration_s = last_chunk.start_s() + last_chunk.video_s();
-
-        losses.merge(&totals.losses);
-        // If live ingest never returns, the driver ends the broadcast without the marker.
-        losses.add(Loss::IngestFailures, (!last_chunk.is_end_marker()).into());
-        let mut source =
-            live::with_duration(&self.source, duration_s, totals.frames, totals.highest_rate);
-        source.warnings = losses.explain();
-
-        let contents = self.contents.iter().chain(rows_contents);
-        let reports: Vec<Report> = contents.flat_map(|part| &part.reports).cloned().collect();
-
-        let unrecorded_s = if self.renditions.videos.is_empty() { 0.0 } else { unrecorded_s };
-
-        // HLS needs every segment, and all in one format.
-        if unrecorded_s == 0.0
-            && !self.renditions.copies_video()
-            && let Ok(assembly) = assemble::assemble(&source, &self.renditions, &reports, &[])
-        {
-            return Ok(Layout { source, renditions: self.renditions, assembly });
-        }
-
-        let mut only_rows = self.renditions.clone();
-        only_rows.packages.retain(|(_, package)| matches!(package, Package::Rows { .. }));
-        let rows = assemble::assemble(&source, &only_rows, &reports, &[]).unwrap_or_default();
-        let recordings = archive::lay_out(live::MP4_STEM, &[self.select(&ALL_TIME)]);
-
-        let mut warnings = list_warnings(&source, &self.renditions, &reports);
-        warnings.extend(explain_layout(&recordings, unrecorded_s));
-        let Recordings { files, frames, duration_s, .. } = recordings;
-        let files = [files, rows.files].concat();
-        Ok(Layout {
-            source: live::with_duration(&source, duration_s, frames, totals.highest_rate),
-            renditions: self.renditions,
-            assembly: Assembly { files, frames, warnings, ..Assembly::default() },
-        })
-    }
+fn explain_absence(message: &str) -> Layout {
+    let warnings = vec![Warning::new(WarningCode::NotRecorded, message)];
+    Layout { assembly: Assembly { warnings, ..Assembly::default() }, ..Layout::default() }
 }

@@ -64,7 +64,7 @@ async fn slow_reserved_colour_tags_are_ignored_in_chunks_broadcasts_and_truncate
     let recordings = live::record(&fixture, Protocol::Rtmp, "-i clip.mp4 -t 2 -c copy");
     let (plan, segments) =
         live::ingest_with(&fixture, vp_media::live::recipe(), &[recordings]).await;
-    assert_red(&live::transcode(&fixture, &plan, &segments).await.file("recording.mp4"), "live");
+    assert_red(&live::transcode(&fixture, &plan, &segments).await.file("hls.m3u8"), "live");
 
     let short = fixture.make("short.mp4", &format!("{} {codec}", build_red_input(1.0)));
     let bytes = fs::read(&short).unwrap();

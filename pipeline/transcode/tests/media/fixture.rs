@@ -80,7 +80,7 @@ impl Fixture {
         Self { runner, settings: Settings::default(), edits: None, directory }
     }
 
-    pub fn store(&self) -> &dyn Store {
+    pub fn store(&self) -> &(dyn Store + 'static) {
         &*self.runner.store
     }
 

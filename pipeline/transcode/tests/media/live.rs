@@ -1,18 +1,21 @@
 //! Tests broadcasts, from the FLV or MPEG-TS that a publisher sends to the job's outputs.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use vp_jobs::archive::{ArchivePosition, PackRange, Retention, Series};
 use vp_jobs::input::Broadcast;
 use vp_jobs::records::Submitted;
-use vp_jobs::tasks::{Request, Segment, Task, TaskState};
-use vp_jobs::{Plan, Recipe, hash, keys};
-use vp_media::live::{
-    self, Arrival, AudioMode, ChunkBatch, Cutting, Protocol, Recording, Timeline,
-};
-use vp_media::model::task::Work;
-use vp_transcode::live::{Archiving, build_segments};
+use vp_jobs::segment::Segment;
+use vp_jobs::tasks::{Finished, Request, Sequel, Task, TaskState, Tasks};
+use vp_jobs::{Plan, Recipe, keys};
+use vp_media::live::{self, Arrival, AudioMode, Protocol};
+use vp_media::model::recipe::LiveVideo;
+use vp_transcode::live::{Archiving, RecordingReader, build_segment};
+use vp_transcode::local::TaskFailure;
+use vp_transcode::planning::Job;
+use vp_transcode::segments::Segments;
 
 use crate::fixture::{Fixture, Outputs};
 use crate::player::{
@@ -40,10 +43,13 @@ pub fn record(fixture: &Fixture, protocol: Protocol, arguments: &str) -> Vec<Vec
     let name = if protocol == Protocol::Rtmp { "sent.flv" } else { "sent.ts" };
     let sent = fs::File::open(fixture.make(name, arguments)).unwrap();
 
+    let is_aac = !arguments.contains("mp2") && !arguments.contains("mp3");
+    let audio_mode = if is_aac { AudioMode::Copy } else { AudioMode::Encode };
+
     let directory = tempfile::tempdir().unwrap();
     let mut ffmpeg = Command::new("ffmpeg");
     ffmpeg
-        .args(live::build_recorder_arguments(protocol, AudioMode::Copy, 0))
+        .args(live::build_recorder_arguments(protocol, audio_mode, 0))
         .current_dir(&directory)
         .stdin(sent);
     let output = ffmpeg.output().unwrap();
@@ -59,7 +65,7 @@ async fn ingest(fixture: &Fixture, connections: &[Vec<Vec<u8>>]) -> (Plan, Vec<S
     ingest_with(fixture, live::recipe(), connections).await
 }
 
-/// Does the work of live ingest and of Kafka, given the recordings of each connection.
+/// Does the work of live ingest but for its parts, given the recordings of each connection.
 pub async fn ingest_with(
     fixture: &Fixture,
     recipe: Recipe,
@@ -77,7 +83,6 @@ pub async fn ingest_at(
     arrival: impl Fn(usize) -> Arrival,
 ) -> (Plan, Vec<Segment>) {
     let transcoder = &fixture.runner.transcoder;
-    let store = fixture.store();
     let started_unix_ms = (1000.0 * arrival(0).connected_unix_s) as u64;
     let mut submitted = Submitted::from_broadcast(Broadcast {
         owner: "ada".into(),
@@ -90,82 +95,98 @@ pub async fn ingest_at(
     let beginning = transcoder.begin_broadcast(submitted, recipe, archiving, &connections[0][0]);
     let plan = Box::pin(beginning).await.unwrap();
 
-    let mut timeline = transcoder.read_timeline(&plan).await.unwrap().unwrap();
-    let mut batches = Vec::new();
+    let mut timeline = transcoder.resume_broadcast(&plan).await.unwrap().timeline.unwrap();
+    let mut reader = RecordingReader::default();
+    let mut chunks = Vec::new();
     for recordings in connections {
-        for (index, recording) in recordings.iter().enumerate() {
-            batches.extend(timeline.append(Recording::parse(recording).unwrap(), arrival(index)));
+        for (index, file) in recordings.iter().enumerate() {
+            for recording in Box::pin(reader.read(file, index == 0)).await.unwrap() {
+                chunks.extend(timeline.append(recording, arrival(index)));
+            }
         }
-        batches.extend(timeline.disconnect());
+        chunks.extend(timeline.disconnect());
     }
-    batches.extend(timeline.end());
+    chunks.extend(timeline.end());
 
+    let stored = Segments::as_sent(&*transcoder.store, &plan);
     let mut segments = Vec::new();
-    for (block, batch) in (0_u64..).zip(batches) {
-        segments.extend(build_segments(&plan, &batch, &[block]).unwrap());
-        let key = keys::block(&plan.job, &block.to_string());
-        store.put(&key, batch.input.into(), "video/mp4").await.unwrap();
+    for chunk in chunks {
+        let segment = build_segment(&plan, chunk).unwrap();
+        assert!(stored.add(&segment).await.unwrap());
+        segments.push(stored.read(segment.record.number).await.unwrap().unwrap());
     }
-
-    for segment in &segments {
-        assert!(transcoder.add_segment(&plan.job, segment).await.unwrap());
-    }
-    assert!(transcoder.read_timeline(&plan).await.unwrap().is_none(), "it has ended");
+    assert!(transcoder.resume_broadcast(&plan).await.unwrap().timeline.is_none(), "it has ended");
     (plan, segments)
 }
 
+/// Archives all segments, with the tasks that `pack` asks for, and makes the recording.
 pub async fn transcode(fixture: &Fixture, plan: &Plan, segments: &[Segment]) -> Outputs {
-    let tasks: Vec<_> = segments.iter().map(|segment| segment.task.clone()).collect();
-    if plan.broadcast().unwrap().renditions > 0 {
-        fixture.runner.run_stage(plan, &tasks).await.unwrap();
-    }
-    finish(fixture, plan, segments.len()).await
+    archive(fixture, plan, segments).await;
+    assemble(fixture, plan).await.unwrap()
 }
 
-/// Archives all segments, with the repairs that `pack` asks for, and assembles the recording.
-pub async fn finish(fixture: &Fixture, plan: &Plan, segment_count: usize) -> Outputs {
-    pack(fixture, plan, Series::Video, segment_count).await;
-    if plan.broadcast().unwrap().rows_lookahead_s.is_some() {
-        pack(fixture, plan, Series::Rows, segment_count).await;
+pub async fn archive(fixture: &Fixture, plan: &Plan, segments: &[Segment]) {
+    let planned = plan.broadcast().unwrap();
+    if planned.renditions > 0 {
+        pack(fixture, plan, Series::Video, segments).await;
     }
-    fixture.finish(plan, &[]).await.unwrap()
+    if planned.rows_lookahead_s.is_some() {
+        pack(fixture, plan, Series::Rows, segments).await;
+    }
 }
 
-async fn pack(fixture: &Fixture, plan: &Plan, series: Series, segment_count: usize) {
-    let end_segment = segment_count as u64;
+async fn pack(fixture: &Fixture, plan: &Plan, series: Series, segments: &[Segment]) {
+    let last = segments.last().unwrap();
+    let end_segment = last.number + 1;
+    let end_s = last.start_s + last.duration_s;
     let mut start = ArchivePosition::default();
     let mut repairs = 0;
-    let mut repairs_empty = true;
     while start.segment < end_segment {
-        let pack = Some(PackRange {
-            series,
-            start: start.clone(),
-            end_segment,
-            is_last: true,
-            repairs_empty,
-        });
+        let pack = Some(PackRange { series, start: start.clone(), end_segment, end_s });
         let request = Request { pack, ..Request::new(plan, &Task::pack()) };
         let outcome = Box::pin(fixture.runner.transcoder.run(&request)).await;
         assert_eq!(outcome.state, TaskState::Done, "{outcome:?}");
 
         for tasks in &outcome.stages {
             repairs += tasks.len();
-            assert!(repairs <= 2 * segment_count, "{tasks:?} repair nothing");
+            assert!(repairs <= segments.len(), "{tasks:?} repair nothing");
             fixture.runner.run_stage(plan, tasks).await.unwrap();
         }
-        repairs_empty = outcome.archive.is_some();
         start = outcome.archive.unwrap_or(start);
     }
 }
 
+/// Does the driver's work for a recording or an export.
+pub async fn assemble(fixture: &Fixture, plan: &Plan) -> Result<Outputs, TaskFailure> {
+    let outcome = fixture.runner.run_task(plan, &Task::assemble()).await?;
+    let Some(Sequel { joined, spec }) = outcome.sequel else {
+        return Ok(fixture.copy_outputs(outcome.finished.unwrap()));
+    };
+    let copies: Finished = joined.finished.clone();
+    let plan = Plan { joined: Some(joined), spec, ..plan.clone() };
+
+    let read = |key: String| fs::read(fixture.runner.store.path(&key)).unwrap();
+    let tasks: Tasks = serde_json::from_slice(&read(keys::tasks(&plan.job))).unwrap();
+    fixture.runner.run_stage(&plan, &tasks.indexing[0]).await?;
+    let job = Job {
+        plan: serde_json::from_slice(&read(keys::report(&plan.job, "plan"))).unwrap(),
+        tasks: serde_json::from_slice(&read(keys::tasks(&plan.job))).unwrap(),
+    };
+    Ok(fixture.copy_outputs(copies.merge(fixture.runner.run(&job).await?)))
+}
+
 /// Returns the number of each frame of a [`COUNTER`] video, modulo 101.
 pub fn read_frame_numbers(result: &Outputs) -> Vec<i64> {
+    read_numbers_in(&result.file("recording.mp4"))
+}
+
+pub fn read_numbers_in(file: &Path) -> Vec<i64> {
     let read_number = |frame: &Vec<u8>| {
         // The frames are decoded to full range, but the counter is in limited range.
         let luma = 16.0 + f64::from(frame[CENTRE_PIXEL]) * 219.0 / 255.0;
         ((luma - 20.0) / 2.0).round() as i64
     };
-    decode_frames(&result.file("recording.mp4")).iter().map(read_number).collect()
+    decode_frames(file).iter().map(read_number).collect()
 }
 
 /// Broadcasts 4 s of the frames that `select` keeps. Checks the audio, and that no loss is
@@ -180,6 +201,7 @@ async fn check_complete(protocol: Protocol, select: &str, codecs: &str) -> Outpu
     let result = transcode(&fixture, &plan, &segments).await;
     assert_eq!(result.finished.reason(), None);
     assert!(result.text("hls.m3u8").contains("RESOLUTION=320x180"));
+    assert!(result.names().contains(&"poster.jpg"));
 
     // Each sample of a sine follows from the two before it, unless a chunk boundary clicks.
     let audio = decode_samples(&result.file("recording.mp4"), 0, SAMPLE_RATE);
@@ -221,8 +243,7 @@ async fn slow_a_rising_frame_rate_loses_no_frame_and_leaves_mp3_without_clicks()
     let codecs = "X264 -g 25 -sc_threshold 0 -c:a libmp3lame -b:a 192k";
     let result = check_complete(Protocol::Rtmp, "gte(n,50)+not(mod(n,2))", codecs).await;
 
-    let mut numbers = read_frame_numbers(&result);
-    numbers.dedup();
+    let numbers = read_frame_numbers(&result);
     assert_eq!(numbers, (0..50).step_by(2).chain(50..100).collect::<Vec<_>>());
 }
 
@@ -236,8 +257,10 @@ async fn slow_a_missing_audio_packet_each_second_adds_no_frame() {
     let with_gaps = "-i whole.flv -c copy -bsf:a noise=amount=0:drop=eq(mod(n\\,47)\\,24)";
 
     let (plan, segments) = ingest(&fixture, &[record(&fixture, Protocol::Rtmp, with_gaps)]).await;
-    let numbers = read_frame_numbers(&transcode(&fixture, &plan, &segments).await);
-    assert_eq!(numbers, (0..400).map(|number| number % 101).collect::<Vec<_>>());
+    let result = transcode(&fixture, &plan, &segments).await;
+    assert_eq!(read_frame_numbers(&result), (0..400).map(|n| n % 101).collect::<Vec<_>>());
+    let audio = decode_samples(&result.file("recording.mp4"), 0, SAMPLE_RATE);
+    assert_near(audio.len() as f64 / f64::from(SAMPLE_RATE), 16.0, 0.05, "the audio's duration");
 }
 
 #[tokio::test]
@@ -257,98 +280,105 @@ async fn slow_frames_that_cannot_be_decoded_are_counted() {
 async fn slow_a_publisher_returns_with_another_resolution_rare_keyframes_and_no_audio() {
     let fixture = Fixture::new();
     let connections = [
-        format!("-f lavfi -i {COUNTER},scale=320:180,setsar=1 -f lavfi -i sine -t 4 X264"),
+        format!("-f lavfi -i {COUNTER},scale=320:180,setsar=1 -f lavfi -i sine -t 4 X264 -c:a aac"),
         format!("-f lavfi -i {COUNTER},scale=240:240,setsar=1 -t 7 X264 -sc_threshold 0"),
     ];
     let connections = connections.map(|arguments| record(&fixture, Protocol::Rtmp, &arguments));
 
     let (plan, segments) = ingest(&fixture, &connections).await;
     let notes = segments[segments.len() - 2].notes.join(" ");
-    for expected in ["no audio", "Keyframes are 7 s apart", "changed to 240 × 240"] {
-        assert!(notes.contains(expected), "{notes}");
-    }
-    assert!(segments.iter().all(|segment| segment.durations.video_s <= 3.0), "{segments:?}");
+    assert!(notes.contains("no audio") && notes.contains("Keyframes are 7 s apart"), "{notes}");
+    assert!(segments.iter().all(|segment| segment.duration_s.round() <= 3.0), "{segments:?}");
 
     let result = transcode(&fixture, &plan, &segments).await;
-    let file = result.file("recording.mp4");
-    let numbers = read_frame_numbers(&result);
-    let reconnect = 1 + numbers[1..].iter().position(|number| *number == 0).unwrap();
-    assert_eq!(reconnect, 100, "{numbers:?}");
-    let expected: Vec<_> = (0..170).map(|number| number % 101).collect();
-    assert_eq!(numbers[reconnect..][..170], expected);
+    assert_eq!(read_frame_numbers(&result), (0..100).collect::<Vec<_>>());
+    let second = result.file("recording-2.mp4");
+    assert_eq!(read_numbers_in(&second), (0..175).map(|n| n % 101).collect::<Vec<_>>());
+    assert_eq!(probe_video(&second)["width"], 240);
 
-    // The square video must be pillarboxed. If it were stretched, this pixel would be 98.
-    assert_eq!(probe_video(&file)["width"], 320);
-    let brightness = f64::from(decode_frames(&file)[140][LEFT_EDGE_PIXEL]);
-    assert_near(brightness, 0.0, 3.0, "the brightness of a bar");
+    let audio = decode_samples(&second, 0, SAMPLE_RATE);
+    assert_near(audio.len() as f64 / f64::from(SAMPLE_RATE), 7.0, 0.05, "the audio's duration");
+    assert!(find_peak(&audio[SAMPLE_RATE as usize..]) < 10.0);
 
-    let audio = decode_samples(&file, 0, SAMPLE_RATE);
-    let audio_s = audio.len() as f64 / f64::from(SAMPLE_RATE);
-    assert_near(audio_s, probe_duration_s(&file), 0.05, "the duration of the audio");
-    assert!(find_peak(&audio[..SAMPLE_RATE as usize]) > 3000.0);
-    assert!(find_peak(&audio[5 * SAMPLE_RATE as usize..]) < 10.0);
+    // The ladder has both, and the square video is pillarboxed. Stretched, this pixel would be 98.
+    let ladder = result.file("hls.m3u8");
+    assert_near(probe_duration_s(&ladder), 11.0, 0.2, "the ladder's duration");
+    let last_frame = decode_frames(&ladder).pop().unwrap();
+    assert_near(f64::from(last_frame[LEFT_EDGE_PIXEL]), 0.0, 3.0, "the brightness of a bar");
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make e2e"]
-async fn slow_dropped_renditions_are_encoded_later_and_a_lost_segment_is_black() {
-    let fixture = Fixture::new();
-    let arguments = format!("-f lavfi -i {COUNTER},scale=854:480 -t 5 X264 -g 50 -sc_threshold 0");
-    let (plan, segments) = ingest(&fixture, &[record(&fixture, Protocol::Rtmp, &arguments)]).await;
-    let store = fixture.store();
-    let id = &plan.job;
-    assert_eq!(plan.broadcast().unwrap().renditions, 2);
+#[ignore = "needs ffmpeg: run make test"]
+async fn only_what_browsers_cannot_play_or_is_smaller_is_encoded_for_viewers() {
+    let open_gops = "X264 -x264-params open-gop=1:bframes=3:b-adapt=0:keyint=50:scenecut=0";
+    // Each case has the codec and the size, and the rendition that its second segment needs.
+    for (codec, size, rendition) in [
+        ("X264 -g 50 -sc_threshold 0", "640:360", None),
+        ("X264 -g 150 -sc_threshold 0", "854:480", Some(2)),
+        (open_gops, "320:180", Some(1)),
+    ] {
+        let fixture = Fixture::new();
+        let arguments = format!("-f lavfi -i {COUNTER},scale={size},setsar=1 -t 6 {codec}");
+        let recordings = record(&fixture, Protocol::Rtmp, &arguments);
+        let (plan, segments) = ingest(&fixture, &[recordings]).await;
+        let segment = &segments[1];
+        assert_eq!(segment.is_playable, codec != open_gops);
+        assert_eq!(segment.task.as_ref().map(|_| segment.first_rendition), rendition);
+        let Some((task, index)) = segment.task.as_ref().zip(rendition) else { continue };
 
-    // A second live ingest cannot replace a segment that is already recorded.
-    let rival = build_segments(&plan, &build_empty_batch(&plan), &[9]).unwrap().remove(0);
-    assert!(!fixture.runner.transcoder.add_segment(id, &rival).await.unwrap());
+        let request = Request { first_rendition: rendition, ..Request::new(&plan, task) };
+        assert_eq!(Box::pin(fixture.runner.transcoder.run(&request)).await.state, TaskState::Done);
+        let [init, media] = [format!("v{index}.mp4"), format!("live-v{index}-1.m4s")]
+            .map(|name| fixture.runner.store.path(&keys::artifact(&plan.job, &name)));
+        let numbers = read_numbers_in(&fixture.concatenate("segment.mp4", &[&init, &media]));
 
-    store.put(&keys::block(id, "1"), "wrong".into(), "video/mp4").await.unwrap();
-    let request = Request { dropped_renditions: 1, ..Request::new(&plan, &segments[0].task) };
-    assert_eq!(fixture.runner.transcoder.run(&request).await.state, TaskState::Done);
-    let artifacts = store.list(&keys::artifact(id, "")).await.unwrap();
-    let names: Vec<_> = artifacts.iter().filter_map(|key| key.rsplit('/').next()).collect();
-    assert_eq!(names, ["a0.mp4", "live-a0-0.m4s", "live-v1-0.m4s", "live.m3u8", "v1.mp4"]);
-
-    // No other task needs to run first, because `pack` asks for the segments that are missing.
-    let result = finish(&fixture, &plan, segments.len()).await;
-    assert!(result.finished.reason().unwrap().contains("left empty"));
-    assert_eq!(result.text("hls.m3u8").matches("RESOLUTION").count(), 2);
-
-    let numbers = read_frame_numbers(&result);
-    assert_eq!(numbers[49], 49);
-    // Black is darker than frame 0, so it reads as a negative number.
-    assert!(numbers[50..100].iter().all(|number| *number < 0), "{numbers:?}");
-    assert_eq!(numbers[100], 100);
+        let first = segments[0].frames.cast_signed();
+        let expected = (first..first + segment.frames.cast_signed()).map(|number| number % 101);
+        assert!(numbers.len() as u64 == segment.frames, "{codec}: {numbers:?}");
+        assert!(numbers.iter().zip(expected).all(|(n, due)| (n - due).abs() <= 1), "{numbers:?}");
+    }
 }
 
 #[tokio::test]
-#[ignore = "needs ffmpeg: run make e2e"]
-async fn slow_unreadable_audio_is_left_out_only_if_the_driver_allows_it() {
-    let fixture = Fixture::new();
-    let arguments = format!("-f lavfi -i {COUNTER},scale=64:36 -f lavfi -i sine -t 1 X264");
-    let (plan, segments) = ingest(&fixture, &[record(&fixture, Protocol::Rtmp, &arguments)]).await;
+#[ignore = "needs ffmpeg: run make test"]
+async fn only_a_real_change_within_a_connection_begins_another_file() {
+    let hevc = "-c:v libx265 -preset ultrafast -x265-params keyint=25:open-gop=0:log-level=error";
+    for (codec, tag) in [("X264 -g 25", "avc1"), (hevc, "hvc1")] {
+        let fixture = Fixture::new();
+        // Only the parameter sets of the second clip differ, and only the third one's pixel shape.
+        let clips = ["setsar=1 -crf 20", "setsar=1 -crf 12", "setsar=2", "scale=96:64,setsar=1"];
+        let mut list = String::new();
+        for (number, options) in clips.iter().enumerate() {
+            let input = format!("-f lavfi -i {COUNTER},scale=64:64 -t 2 {codec} -vf {options}");
+            fixture.make(&format!("{number}.ts"), &input);
+            list += &format!("file {number}.ts\nduration 2\n");
+        }
+        fs::write(fixture.path("list.txt"), list).unwrap();
+        let recordings = record(&fixture, Protocol::Srt, "-f concat -i list.txt -c copy");
+        let recipe = Recipe { live_video: LiveVideo::Copy, ..live::recipe() };
+        let (plan, segments) = ingest_with(&fixture, recipe, &[recordings]).await;
+        let result = transcode(&fixture, &plan, &segments).await;
 
-    let mut task = segments[0].task.clone();
-    let Work::Live { chunk, sha256 } = &mut task.work else { panic!("it is no live task") };
-    let key = keys::block(&plan.job, "0");
-    let mut block = fixture.store().get(&key).await.unwrap().unwrap().to_vec();
-    block[chunk.video_bytes as usize..].fill(0);
-    *sha256 = hash::digest(&block);
-    fixture.store().put(&key, block.into(), "video/mp4").await.unwrap();
+        for (name, frames, width, shape) in [
+            ("recording.mp4", 100, 64, "1:1"),
+            ("recording-2.mp4", 50, 64, "2:1"),
+            ("recording-3.mp4", 50, 96, "3:2"),
+        ] {
+            let video = probe_video(&result.file(name));
+            assert_eq!(video["codec_tag_string"], tag);
+            assert_eq!(
+                (&video["width"], &video["display_aspect_ratio"]),
+                (&width.into(), &shape.into())
+            );
+            let numbers = read_numbers_in(&result.file(name));
+            assert!(numbers.iter().zip(0..).all(|(n, index)| (n - index % 50).abs() <= 1));
+            assert_eq!(numbers.len(), frames, "{name} of {tag}");
 
-    let first = Request { needs_all_tracks: true, ..Request::new(&plan, &task) };
-    assert_eq!(fixture.runner.transcoder.run(&first).await.state, TaskState::Failed);
-
-    let retry = Request { needs_all_tracks: false, ..first };
-    let outcome = fixture.runner.transcoder.run(&retry).await;
-    assert!(outcome.state == TaskState::Done && outcome.is_degraded, "{outcome:?}");
-}
-
-/// Returns a batch whose segment 0 has no frames, and so differs from the real one.
-fn build_empty_batch(plan: &Plan) -> ChunkBatch {
-    let source = plan.spec.source.as_ref().unwrap();
-    Timeline::new(source.video_track.as_ref().unwrap(), Cutting::ConstantRate, None).end().remove(0)
+            // Both encoders write their settings into an SEI message.
+            let bytes = fs::read(result.file(name)).unwrap();
+            assert!(!bytes.windows(8).any(|text| text == b"options:"), "{name} of {tag}");
+        }
+    }
 }
 
 #[tokio::test]
@@ -363,6 +393,5 @@ async fn slow_a_broadcast_keeps_its_closed_captions() {
     assert_eq!(read_caption_words(&result.file("recording.mp4")), CAPTION_WORDS);
     assert!(result.text("hls.m3u8").contains("TYPE=CLOSED-CAPTIONS"));
     assert!(result.text("hls.mpd").contains("cea-608"));
-    let live_master = fixture.runner.store.path(&keys::artifact(&plan.job, "live.m3u8"));
-    assert!(fs::read_to_string(live_master).unwrap().contains("TYPE=CLOSED-CAPTIONS"));
+    assert!(segments[0].has_closed_captions);
 }

@@ -3,14 +3,15 @@
 use std::fs;
 
 use serde_json::Value;
-use vp_jobs::tasks::Segment;
+use vp_jobs::segment::Segment;
+use vp_jobs::tasks::Request;
 use vp_jobs::{Plan, keys};
 use vp_media::live::Protocol;
 use vp_media::model::warning::WarningCode;
 
 use crate::functions::{CHECKSUMS, Harness, ROWS, read_rows};
 use crate::live::{COUNTER, ingest_with, read_frame_numbers, record, transcode};
-use crate::player::{decode, decode_samples, find_peak};
+use crate::player::{decode_samples, find_peak};
 
 const HLS: &str = "{name: hls.m3u8, kind: hls, video: {crf: 8}}";
 
@@ -92,12 +93,10 @@ def rows(frame):
     let fixture = &harness.fixture;
     let (plan, segments) = broadcast(&harness, ROWS).await;
 
-    // A worker has died after it has written these rows, but before its report.
     let first_task = segments[0].rows.as_ref().unwrap();
     let outcome = fixture.runner.run_task(&plan, first_task).await.unwrap();
     assert!(outcome.reason.unwrap().contains("at 1.000 s: ValueError: no face"));
     assert!(outcome.traceback.unwrap().contains("in rows"));
-    fs::remove_file(fixture.runner.store.path(&keys::report(&plan.job, "rows-0"))).unwrap();
     let key = keys::live_rows(&plan.job, "rows.jsonl", "0");
     let followed = fs::read_to_string(fixture.runner.store.path(&key)).unwrap();
 
@@ -120,9 +119,9 @@ async fn the_gap_of_a_task_that_the_driver_has_given_up_does_not_blame_the_video
     let harness = Harness::new("def rows(frame): yield {}").await;
     let (plan, segments) = broadcast(&harness, ROWS).await;
 
-    let mut task = segments[0].rows.clone().unwrap();
-    task.blocks.clear();
-    let outcome = harness.fixture.runner.run_task(&plan, &task).await.unwrap();
+    let request =
+        Request { is_given_up: true, ..Request::new(&plan, segments[0].rows.as_ref().unwrap()) };
+    let outcome = Box::pin(harness.fixture.runner.transcoder.run(&request)).await;
     assert!(outcome.reason.unwrap().contains("failed on every attempt"));
 }
 
@@ -176,9 +175,32 @@ def transform(frame):
 
     let audio = decode_samples(&result.file("recording.mp4"), 0, 8000);
     assert!(find_peak(&audio[20_000..28_000]) > 3000.0);
-    for name in ["v0.mp4", "live-v0-1.m4s", "live-a0-1.m4s"] {
-        assert!(harness.fixture.runner.store.path(&keys::artifact(&plan.job, name)).exists());
-    }
+
+    // Viewers get these objects, and the exception has seen the original.
+    assert!(result.finished.reason().unwrap().contains("no face"));
+    let object =
+        fs::read(harness.fixture.runner.store.path(&keys::segment(&plan.job, "000000000")));
+    assert!(!String::from_utf8_lossy(&object.unwrap()).contains("no face"));
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg: run make test"]
+async fn an_original_that_is_gone_leaves_a_reported_gap_in_the_video_and_in_the_rows() {
+    let code = "def transform(frame): return frame.pixels\ndef rows(frame): yield {}";
+    let harness = Harness::new(code).await;
+    let (plan, segments) = broadcast(&harness, &format!("{HLS}, {ROWS}")).await;
+    let store = harness.fixture.store();
+    assert_eq!(store.list(&keys::archive(&plan.job)).await.unwrap(), [""; 0]);
+    store.delete(&[keys::original(&plan.job, "000000001")]).await.unwrap();
+
+    let result = transcode(&harness.fixture, &plan, &segments).await;
+    let expected: Vec<_> = (0..50).chain(100..150).map(|number| number % 101).collect();
+    assert_eq!(read_frame_numbers(&result), expected);
+    assert_eq!(result.warning_codes(), [WarningCode::NotRecorded, WarningCode::FunctionFailed]);
+
+    let rows = read_rows(&result);
+    assert_eq!(rows.len(), 101);
+    assert_eq!((&rows[50]["time_s"], &rows[50]["vp_gap"]["end_s"]), (&2.0.into(), &4.0.into()));
 }
 
 #[tokio::test]
@@ -188,17 +210,13 @@ async fn a_segment_that_the_driver_has_given_up_is_black_and_keeps_its_audio() {
     let fixture = &harness.fixture;
     let (plan, segments) = broadcast(&harness, HLS).await;
 
-    let mut task = segments[1].task.clone();
-    task.blocks.clear();
-    fixture.runner.run_task(&plan, &task).await.unwrap();
+    let request =
+        Request { is_given_up: true, ..Request::new(&plan, segments[1].task.as_ref().unwrap()) };
+    Box::pin(fixture.runner.transcoder.run(&request)).await;
+    let result = transcode(fixture, &plan, &segments).await;
 
-    let join = |init: &str, segment: &str| {
-        let [init, segment] =
-            [init, segment].map(|name| fixture.runner.store.path(&keys::artifact(&plan.job, name)));
-        fixture.concatenate("segment.mp4", &[&init, &segment])
-    };
-    let audio = decode_samples(&join("a0.mp4", "live-a0-1.m4s"), 0, 8000);
-    assert!(find_peak(&audio) > 3000.0);
-    let pixels = decode(&join("v0.mp4", "live-v0-1.m4s"), "-pix_fmt gray -f rawvideo");
-    assert_eq!(pixels.iter().max(), Some(&0));
+    assert_eq!(result.warning_codes(), [WarningCode::LiveInputLost]);
+    assert!(read_frame_numbers(&result)[50..100].iter().all(|number| *number < 0));
+    let audio = decode_samples(&result.file("recording.mp4"), 0, 8000);
+    assert!(find_peak(&audio[20_000..28_000]) > 3000.0);
 }

@@ -42,11 +42,7 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       "place": {"anyOf": [{"$ref": "#/$defs/SegmentPlace"}, {"type": "null"}]},
       "unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
     },
-    "required": [
-      "unix_ms",
-      "duration_s",
-      "bytes",
-    ],
+    "required": ["unix_ms", "duration_s", "bytes"],
     "type": "object",
   },
   "ArchivedTrack": {
@@ -55,10 +51,7 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       "init_bytes": {"format": "uint64", "minimum": 0, "type": "integer"},
       "segments": {"items": {"$ref": "#/$defs/ArchivedSegment"}, "type": "array"},
     },
-    "required": [
-      "init_bytes",
-      "segments",
-    ],
+    "required": ["init_bytes", "segments"],
     "type": "object",
   },
   "AudioSummary": {
@@ -112,6 +105,17 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "required": ["task", "attempt", "reason"],
     "type": "object",
   },
+  "Finished": {
+    "properties": {
+      "audio": {"anyOf": [{"$ref": "#/$defs/AudioSummary"}, {"type": "null"}]},
+      "outputs": {"items": {"$ref": "#/$defs/Output"}, "type": "array"},
+      "tracks": {"default": [], "items": {"$ref": "#/$defs/SourceTrack"}, "type": "array"},
+      "video": {"anyOf": [{"$ref": "#/$defs/VideoSummary"}, {"type": "null"}]},
+      "warnings": {"items": {"$ref": "#/$defs/JobWarning"}, "type": "array"},
+    },
+    "required": ["warnings", "outputs"],
+    "type": "object",
+  },
   "Import": {
     "properties": {
       "destination": {"anyOf": [{"$ref": "#/$defs/Location"}, {"type": "null"}]},
@@ -160,6 +164,14 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "required": ["code", "message"],
     "type": "object",
   },
+  "Joined": {
+    "properties": {
+      "finished": {"$ref": "#/$defs/Finished"},
+      "upload": {"$ref": "#/$defs/PlannedUpload"},
+    },
+    "required": ["upload", "finished"],
+    "type": "object",
+  },
   "Live": {
     "properties": {
       "dropped_renditions": {"format": "uint", "minimum": 0, "type": "integer"},
@@ -205,6 +217,7 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       "duration_s": {"format": "double", "type": ["number", "null"]},
       "input": {"$ref": "#/$defs/PlannedInput"},
       "job": {"$ref": "#/$defs/JobId"},
+      "joined": {"anyOf": [{"$ref": "#/$defs/Joined"}, {"type": "null"}]},
       "outputs": {"items": {"$ref": "#/$defs/PlannedOutput"}, "type": "array"},
       "owner": {"type": "string"},
       "planning": {"anyOf": [{"$ref": "#/$defs/Period"}, {"type": "null"}]},
@@ -225,8 +238,6 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
   "PlannedBroadcast": {
     "properties": {
       "hides_original": {"default": false, "type": "boolean"},
-      "target_s": {"default": 0, "format": "uint64", "minimum": 0, "type": "integer"},
-      "variants": {"default": [], "items": {"$ref": "#/$defs/Variant"}, "type": "array"},
       "max_recording_s": {"default": 0.0, "format": "double", "type": "number"},
       "part_s": {"default": 0.0, "format": "double", "type": "number"},
       "renditions": {"format": "uint", "minimum": 0, "type": "integer"},
@@ -234,6 +245,7 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       "rows_lookahead_frames": {"default": 0, "format": "uint32", "minimum": 0, "type": "integer"},
       "rows_lookahead_s": {"format": "double", "type": ["number", "null"]},
       "stream": {"type": "string"},
+      "target_s": {"default": 0, "format": "uint32", "minimum": 0, "type": "integer"},
       "transform_lookahead_frames": {
         "default": 0,
         "format": "uint32",
@@ -241,6 +253,7 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
         "type": "integer",
       },
       "transform_lookahead_s": {"format": "double", "type": ["number", "null"]},
+      "variants": {"default": [], "items": {"$ref": "#/$defs/Variant"}, "type": "array"},
     },
     "required": ["stream", "renditions"],
     "type": "object",
@@ -319,7 +332,7 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       "audio": {"anyOf": [{"$ref": "#/$defs/SegmentTrack"}, {"type": "null"}]},
       "chunk": {},
       "duration_s": {"format": "double", "type": "number"},
-      "first_rendition": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "first_rendition": {"format": "uint", "minimum": 0, "type": "integer"},
       "format": {"format": "uint64", "minimum": 0, "type": "integer"},
       "frames": {"format": "uint64", "minimum": 0, "type": "integer"},
       "has_closed_captions": {"type": "boolean"},
@@ -329,9 +342,9 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       "notes": {"items": {"type": "string"}, "type": "array"},
       "number": {"format": "uint64", "minimum": 0, "type": "integer"},
       "report_bytes": {"format": "uint64", "minimum": 0, "type": "integer"},
-      "rows": {},
+      "rows": {"anyOf": [{"$ref": "#/$defs/Task"}, {"type": "null"}]},
       "start_s": {"format": "double", "type": "number"},
-      "task": {},
+      "task": {"anyOf": [{"$ref": "#/$defs/Task"}, {"type": "null"}]},
       "unix_ms": {"format": "uint64", "minimum": 0, "type": "integer"},
       "video": {"anyOf": [{"$ref": "#/$defs/SegmentTrack"}, {"type": "null"}]},
     },
@@ -359,51 +372,19 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       "number": {"format": "uint64", "minimum": 0, "type": "integer"},
       "offset": {"format": "uint64", "minimum": 0, "type": "integer"},
     },
-    "required": [
-      "number",
-      "offset",
-      "is_independent",
-    ],
+    "required": ["number", "offset", "is_independent"],
     "type": "object",
   },
   "SegmentTrack": {
     "properties": {
       "bytes": {"format": "uint64", "minimum": 0, "type": "integer"},
       "codec": {"type": ["string", "null"]},
-      "height": {"format": "uint64", "minimum": 0, "type": ["integer", "null"]},
+      "height": {"format": "uint32", "minimum": 0, "type": ["integer", "null"]},
       "init_bytes": {"format": "uint64", "minimum": 0, "type": "integer"},
       "offset": {"format": "uint64", "minimum": 0, "type": "integer"},
-      "width": {"format": "uint64", "minimum": 0, "type": ["integer", "null"]},
+      "width": {"format": "uint32", "minimum": 0, "type": ["integer", "null"]},
     },
-    "required": [
-      "offset",
-      "init_bytes",
-      "bytes",
-    ],
-    "type": "object",
-  },
-  "Variant": {
-    "properties": {
-      "height": {"format": "uint64", "minimum": 0, "type": "integer"},
-      "max_kbps": {"format": "uint64", "minimum": 0, "type": "integer"},
-      "width": {"format": "uint64", "minimum": 0, "type": "integer"},
-    },
-    "required": [
-      "width",
-      "height",
-      "max_kbps",
-    ],
-    "type": "object",
-  },
-  "WindowSegment": {
-    "properties": {
-      "first_rendition": {"format": "uint64", "minimum": 0, "type": ["integer", "null"]},
-      "format": {"default": 0, "format": "uint64", "minimum": 0, "type": "integer"},
-      "video_s": {"format": "double", "type": "number"},
-    },
-    "required": [
-      "video_s",
-    ],
+    "required": ["offset", "init_bytes", "bytes"],
     "type": "object",
   },
   "SourceTrack": {
@@ -437,6 +418,17 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "required": ["job", "recipe", "submitted_unix_ms"],
     "type": "object",
   },
+  "Task": {
+    "properties": {
+      "blocks": {"items": {"format": "uint64", "minimum": 0, "type": "integer"}, "type": "array"},
+      "cost_s": {"format": "double", "type": "number"},
+      "name": {"type": "string"},
+      "start_s": {"format": "double", "type": "number"},
+      "work": {},
+    },
+    "required": ["name", "start_s", "cost_s", "blocks", "work"],
+    "type": "object",
+  },
   "TrackUse": {
     "oneOf": [
       {"enum": ["kept", "left_out"], "type": "string"},
@@ -451,6 +443,15 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       "size": {"format": "uint64", "minimum": 0, "type": "integer"},
     },
     "required": ["bucket", "key", "etag", "size"],
+    "type": "object",
+  },
+  "Variant": {
+    "properties": {
+      "height": {"format": "uint32", "minimum": 0, "type": "integer"},
+      "max_kbps": {"format": "uint32", "minimum": 0, "type": "integer"},
+      "width": {"format": "uint32", "minimum": 0, "type": "integer"},
+    },
+    "required": ["width", "height", "max_kbps"],
     "type": "object",
   },
   "VideoSummary": {
@@ -482,5 +483,14 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       {"const": "function_failed", "type": "string"},
       {"const": "leftover_files", "type": "string"},
     ],
+  },
+  "WindowSegment": {
+    "properties": {
+      "first_rendition": {"format": "uint", "minimum": 0, "type": ["integer", "null"]},
+      "format": {"default": 0, "format": "uint64", "minimum": 0, "type": "integer"},
+      "video_s": {"format": "double", "type": "number"},
+    },
+    "required": ["video_s"],
+    "type": "object",
   },
 };

@@ -38,6 +38,9 @@ export const keys = {
   // Asks the driver to resume a broadcast that is held. The driver deletes it.
   retry: (job: string) =>
     `jobs/${job}/retry.json`,
+  // Holds the web app's latest retry of the job, so that a repeated request makes no second one.
+  retried: (job: string) =>
+    `jobs/${job}/retried.json`,
   // Holds the job's `Closed` record.
   closed: (job: string) =>
     `jobs/${job}/closed.json`,
@@ -77,13 +80,22 @@ export const keys = {
   // The prefix of a stream's `broadcast` markers.
   broadcasts: (owner: string, stream: string) =>
     `streams/${owner}/${stream}/`,
+  // A marker that keeps the retention away from what an export needs, from this time on.
+  export: (owner: string, stream: string, from_unix_ms: string, job: string) =>
+    `exports/${owner}/${stream}/${from_unix_ms}-${job}`,
   // The prefix of a broadcast's archive.
   archive: (job: string) =>
     `archive/${job}/`,
+  // Holds a `Segment` that may be served. `number` has nine digits.
+  segment: (job: string, number: string) =>
+    `archive/${job}/segments/${number}`,
+  // Holds a `Segment` that only functions may see, for at most an hour.
+  original: (job: string, number: string) =>
+    `originals/${job}/${number}`,
   // Holds an `ArchivePart`. `part` has nine digits.
   archive_part: (job: string, series: string, part: string) =>
     `archive/${job}/parts/${series}/${part}`,
-  // Holds a track of a part, or the record from which files are assembled.
+  // Holds the record from which files are assembled, or a track of format version 0.
   archived_video: (job: string, name: string) =>
     `archive/${job}/video/${name}`,
   // Holds a part's rows of one output, or the record from which files are assembled.
@@ -134,12 +146,12 @@ export const keys = {
   // Holds a `TracePage`. The names of pages sort by time.
   trace_page: (job: string, page: string) =>
     `work/${job}/trace/${page}`,
+  // Holds the `Live` window of a broadcast, once one of its segments has had a task.
   window: (job: string) =>
     `work/${job}/window.json`,
-  segment: (job: string, number: string) =>
-    `archive/${job}/segments/${number}`,
-  export: (owner: string, stream: string, from_unix_ms: string, job: string) =>
-    `exports/${owner}/${stream}/${from_unix_ms}-${job}`,
+  // Holds the MP4 to which a recording or an export applies its recipe.
+  joined: (job: string) =>
+    `work/${job}/joined.mp4`,
   // Holds a `Batch`.
   batch: (batch: string) =>
     `batches/${batch}.json`,
@@ -167,7 +179,7 @@ export const keys = {
   // Exists if somebody has asked to cancel the batch.
   batch_cancel: (batch: string) =>
     `batch-state/${batch}/cancel`,
-  // Holds the `Reference` of a batch's job until that has ended, or an import's `Submitted`.
+  // Holds the `Reference` of a batch's job until that has ended, or else a `Submitted`.
   reference: (job: string) =>
     `references/${job}`,
   // Holds the PNG with this SHA-256. It expires 90 days after it was last written.
@@ -212,13 +224,18 @@ export const keys = {
   // Holds a `Stream`.
   stream: (owner: string, stream: string) =>
     `web/streams/${owner}/${stream}`,
-  newest_broadcast: (owner: string, stream: string) =>
-    `web/broadcasts/${owner}/${stream}`,
-  retention: (owner: string, stream: string) =>
-    `web/retentions/${owner}/${stream}`,
   // Holds a stream's latest `Notice`.
   notice: (owner: string, stream: string) =>
     `web/notices/${owner}/${stream}`,
+  // Holds a stream's `Retention` once that has been changed. It outlives the stream.
+  retention: (owner: string, stream: string) =>
+    `web/retentions/${owner}/${stream}`,
+  // Holds a stream's `NewestBroadcast`.
+  newest_broadcast: (owner: string, stream: string) =>
+    `web/broadcasts/${owner}/${stream}`,
+  // Holds the time of submission of a job whose files the web app is still deleting.
+  deletion: (job: string) =>
+    `web/deletions/${job}`,
   // Holds an owner's `Reservations`.
   reservations: (owner: string) =>
     `web/reservations/${owner}.json`,

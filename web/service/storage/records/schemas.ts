@@ -23,7 +23,10 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "type": "object",
   },
   "ArchiveUsage": {
-    "properties": {"bytes": {"format": "uint64", "minimum": 0, "type": "integer"}},
+    "properties": {
+      "bytes": {"format": "uint64", "minimum": 0, "type": "integer"},
+      "dropped_unix_ms": {"format": "uint64", "minimum": 0, "type": ["integer", "null"]},
+    },
     "required": ["bytes"],
     "type": "object",
   },
@@ -142,6 +145,7 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
     "required": ["user", "expires_unix_ms"],
     "type": "object",
   },
+  "JobId": {"type": "string"},
   "JobSummary": {
     "properties": {
       "job": {"type": "string"},
@@ -169,6 +173,11 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
   "Location": {
     "properties": {"bucket": {"type": "string"}, "prefix": {"type": "string"}},
     "required": ["bucket", "prefix"],
+    "type": "object",
+  },
+  "NewestBroadcast": {
+    "properties": {"job": {"$ref": "#/$defs/JobId"}},
+    "required": ["job"],
     "type": "object",
   },
   "NodeStatus": {

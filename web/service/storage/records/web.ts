@@ -18,6 +18,8 @@ export interface ApiToken {
 // The size of all archives of an owner's streams. Live ingest writes it.
 export interface ArchiveUsage {
   bytes: number;
+  // When video was last deleted before its time, to make room.
+  dropped_unix_ms?: number | null;
 }
 
 // One action in the audit log.
@@ -130,6 +132,12 @@ export interface Invitation {
   user: string;
 }
 
+// The first 20 hex digits of a SHA-256 over the job's input, recipe name and edits.
+//
+// Because the id is derived, an event that is delivered twice does not create a second job.
+export type JobId =
+  string;
+
 // What a filter needs to know about a job. It changes no more once the job is over.
 export interface JobSummary {
   job: string;
@@ -154,6 +162,11 @@ export interface Location {
   bucket: string;
   // The prefix is empty, or ends with a slash.
   prefix: string;
+}
+
+// Live ingest writes this, so that viewers notice a new broadcast without a listing.
+export interface NewestBroadcast {
+  job: JobId;
 }
 
 export interface NodeStatus {
@@ -289,7 +302,7 @@ export interface Stream {
   key_sha256: string;
   // Name of the stream, which its recordings also get
   name: string;
-  // Recipe of its broadcasts, which may have an HLS ladder, rows and a transform
+  // Recipe of its broadcasts and their recordings
   recipe?: string | null;
   // This secret is stored as it is, because SRT's keys are derived from it. It is replaced
   // together with the key.
@@ -304,7 +317,7 @@ export interface StreamOptions {
   keep_s?: number | null;
   // Name of the stream, which its recordings also get
   name: string;
-  // Recipe of its broadcasts, which may have an HLS ladder, rows and a transform
+  // Recipe of its broadcasts and their recordings
   recipe?: string | null;
 }
 
@@ -399,6 +412,7 @@ export interface RecordTypes {
   JobSummary: JobSummary;
   LiveIngest: LiveIngest;
   Location: Location;
+  NewestBroadcast: NewestBroadcast;
   NodeStatus: NodeStatus;
   Notice: Notice;
   OidcSettings: OidcSettings;

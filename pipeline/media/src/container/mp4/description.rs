@@ -25,28 +25,51 @@ pub fn video_configuration(description: &[u8]) -> Option<&[u8]> {
     [b"avcC", b"hvcC", b"av1C"].into_iter().find_map(|kind| find(children, &[kind]))
 }
 
-/// Returns whether one decoder can play the video of both descriptions in a row. They also contain
-/// what does not matter for that, such as the bit rate.
-pub fn is_same_video_format(one: &[u8], other: &[u8]) -> bool {
-    let find_codec = |description| sample_entry(description).map(|(kind, _)| kind);
-    find_codec(one) == find_codec(other)
-        && coded_size(one) == coded_size(other)
-        && video_configuration(one) == video_configuration(other)
+/// Returns whether a decoder that was set up by one description can go on with the video of the
+/// next. If its keyframes have their parameter sets, these may differ.
+pub fn can_follow(one: &[u8], next: &[u8], has_parameter_sets: bool) -> bool {
+    let describe = |description| {
+        let record = video_configuration(description).unwrap_or_default();
+        // The second byte has the profile, which limits the bit depth and the chroma format.
+        let fixed_part = if has_parameter_sets { record.get(1..2) } else { Some(record) };
+        let codec = sample_entry(description).map(|(kind, _)| kind);
+        (codec, coded_size(description), display_size(description), fixed_part)
+    };
+    describe(one) == describe(next)
 }
 
-/// Returns the RFC 6381 codec string of a video rendition, such as `avc1.64001f`.
+/// Returns the RFC 6381 codec string of H.264, HEVC or AV1, such as `avc1.64001f`.
 pub fn codec_name(description: &[u8]) -> Option<String> {
-    let record: [u8; 4] = *video_configuration(description)?.first_chunk()?;
-    if is_av1(description) {
-        let profile = record[1] >> 5;
-        let level = record[1] & 0x1F;
-        let tier = if record[2] >> 7 == 0 { 'M' } else { 'H' };
-        // All AV1 renditions have a depth of 8 bits.
-        Some(format!("av01.{profile}.{level:02}{tier}.08"))
-    } else {
-        let [_version, profile, constraints, level] = record;
-        Some(format!("avc1.{profile:02x}{constraints:02x}{level:02x}"))
+    let record = video_configuration(description)?;
+    let [_, first, second, third] = *record.first_chunk()?;
+    match &sample_entry(description)?.0 {
+        b"av01" => {
+            let tier = if second >> 7 == 0 { 'M' } else { 'H' };
+            let bits = if second & 0x40 == 0 { 8 } else { 10 };
+            Some(format!("av01.{}.{:02}{tier}.{bits:02}", first >> 5, first & 0x1f))
+        }
+        b"hvc1" => {
+            let compatibility = read_u32(record, 2)?.reverse_bits();
+            let tier = if first & 0x20 == 0 { 'L' } else { 'H' };
+            let constraints = record.get(6)?;
+            let level = record.get(12)?;
+            Some(format!("hvc1.{}.{compatibility:X}.{tier}{level}.{constraints:X}", first & 0x1f))
+        }
+        _ => Some(format!("avc1.{first:02x}{second:02x}{third:02x}")),
     }
+}
+
+/// Returns the frame size after the pixel aspect ratio is applied.
+pub fn display_size(description: &[u8]) -> Option<Size> {
+    let size = coded_size(description)?;
+    let (_, entry) = sample_entry(description)?;
+    let aspect = find(entry.get(VISUAL_FIELDS_BYTES..)?, &[b"pasp"]).unwrap_or_default();
+    let stretch = || {
+        let scaled_width = u64::from(size.width) * u64::from(read_u32(aspect, 0)?);
+        u16::try_from(scaled_width.checked_div(read_u32(aspect, 4)?.into())?).ok()
+    };
+    let width = stretch().filter(|width| *width > 0).map_or(size.width, u32::from);
+    Some(Size { width, ..size })
 }
 
 /// Returns the frame size in a visual sample entry (ISO 14496-12, 12.1.3.2).

@@ -8,6 +8,7 @@
 //! That includes the sample description, so slicing works for every codec that ffmpeg knows. Only
 //! `codecs` looks inside it, for the tracks that are copied.
 
+mod aac_format;
 mod aperture;
 mod boxes;
 mod codecs;
@@ -20,11 +21,13 @@ mod slice;
 mod track;
 pub(crate) mod write;
 
+pub(crate) use aac_format::AacFormat;
 pub use aperture::read_apertures;
-pub(crate) use boxes::{find, wrap};
+pub(crate) use boxes::{encode, parse_boxes, wrap};
 pub(crate) use codecs::{H264, describe_aac};
 pub(crate) use description::{
-    codec_name, coded_size, is_same_video_format, sample_entry, video_configuration,
+    VISUAL_FIELDS_BYTES, can_follow, codec_name, coded_size, display_size, sample_entry,
+    video_configuration,
 };
 pub use fragments::{Prefetched, copy_excerpts, is_fragmented};
 pub use read::{Movie, begins_as_mp4, find_incomplete_fragment};

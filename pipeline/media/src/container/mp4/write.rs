@@ -29,6 +29,8 @@ const NON_KEYFRAME_FLAGS: u32 = 1 << 24 | NON_SYNC_SAMPLE;
 pub enum Content<'a> {
     /// A rendition of this source track at this size.
     Video(&'a VideoTrack, Size),
+    /// Video of a broadcast that is shown at this size.
+    LiveVideo(Size),
     Audio,
     Subtitles,
     /// Chapter titles as a text track, which is the form that Apple's players read.
@@ -247,6 +249,10 @@ impl Track<'_> {
                 tkhd.width = to_fixed_point(f64::from(size.width) * source.pixel_aspect_at(size));
                 tkhd.height = to_fixed_point(size.height.into());
             }
+            Content::LiveVideo(size) => {
+                tkhd.width = to_fixed_point(size.width.into());
+                tkhd.height = to_fixed_point(size.height.into());
+            }
             Content::Audio => {
                 tkhd.alternate_group = 1;
                 tkhd.volume = FixedPoint::new(1, 0);
@@ -266,7 +272,7 @@ impl Track<'_> {
         });
 
         let (handler, media_header) = match self.content {
-            Content::Video(..) => (b"vide", encode(&Vmhd::default())),
+            Content::Video(..) | Content::LiveVideo(_) => (b"vide", encode(&Vmhd::default())),
             Content::Audio => (b"soun", encode(&Smhd::default())),
             Content::Subtitles => (b"sbtl", encode(&Nmhd {})),
             Content::Chapters => (b"text", encode(&Nmhd {})),

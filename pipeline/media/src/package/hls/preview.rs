@@ -114,7 +114,7 @@ fn write_media_playlists(renditions: Vec<PlannedRendition>) -> Vec<(String, Vec<
             .map(|segment| playlist::create_segment(segment.artifact, segment.duration_s))
             .collect();
         if let Some(first) = entries.first_mut() {
-            first.map = Some(Map { uri: id.initialization_artifact(0), ..Map::default() });
+            first.map = Some(Map { uri: id.initialization_artifact(), ..Map::default() });
         }
         let content = playlist::write_media(MediaPlaylistType::Event, target_duration, entries);
         playlists.push((name_playlist(id), content));
