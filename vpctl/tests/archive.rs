@@ -80,7 +80,7 @@ async fn archive_with(
     }
     let result =
         json!({"job": job, "state": state, "generation": 1, "archive": ends, "closed_unix_ms": 1});
-    let state_key = if state == "done" { keys::closed(&job) } else { keys::open(&job) };
+    let state_key = if state == "processing" { keys::open(&job) } else { keys::closed(&job) };
     for key in [keys::result(&job), state_key] {
         put(store, &key, &result.to_string()).await;
     }
@@ -211,7 +211,7 @@ async fn the_oldest_video_makes_room_unless_it_is_from_before_the_upgrade_or_bei
     let user = store.objects.read::<Value>("cluster", "web/users/ada.json").await;
     let mut user = user.unwrap().unwrap();
     user["quota_bytes"] = json!(7500);
-    put_record(&store, "web/users/ada.json", user).await;
+    put_record(&store, "web/users/ada.json", user.clone()).await;
 
     let export = JobId::from_broadcast("ada", STREAM, 1);
     put(&store, &keys::export("ada", STREAM, 12 * MINUTE_MS, &export), "").await;
@@ -230,21 +230,38 @@ async fn the_oldest_video_makes_room_unless_it_is_from_before_the_upgrade_or_bei
     let usage = usage.unwrap().unwrap();
     assert!(usage["bytes"].as_u64().unwrap() <= 6750, "{usage}");
     assert_eq!(usage["dropped_unix_ms"], 20 * MINUTE_MS);
+
+    // What may not be deleted now exceeds the quota, of which 5% stay for cameras.
+    archive(&store, 100..160, Retention::default()).await;
+    user["quota_bytes"] = json!(61_000);
+    put_record(&store, "web/users/ada.json", user).await;
+    Box::pin(keeper.run_round(20 * MINUTE_MS)).await.unwrap();
+    assert_eq!(count_objects(&store, &keys::segment(&job, "")).await, 3);
 }
 
 #[tokio::test]
 #[ignore = "needs the S3 server: run make test"]
-async fn a_changed_retention_applies_to_what_is_archived_and_spares_the_newest_part() {
+async fn a_changed_retention_applies_to_all_but_the_newest_part_and_the_input_of_a_recording() {
     let store = Store::start().await;
     let ended_job = archive_with(&store, 0..4, plan_camera(600), "done").await;
     let job = archive_with(&store, 10..14, plan_camera(600), "processing").await;
+    let planned = PlannedBroadcast {
+        max_recording_s: 3600.0,
+        retention: Retention::default(),
+        ..plan_camera(0)
+    };
+    let recorded_job = archive_with(&store, 20..24, planned, "processing").await;
+    let cancelled_job = archive_with(&store, 30..34, plan_camera(600), "cancelled").await;
+    put(&store, &keys::segment(&cancelled_job, &format_part(4 * 30)), "in no part").await;
     let key = format!("web/retentions/ada/{STREAM}");
     let mut keeper = create_keeper(&store);
 
-    for (keep_s, counts) in [(86_400, [4, 4]), (60, [0, 1])] {
+    for (keep_s, counts) in [(86_400, [4, 4, 4, 5]), (60, [0, 1, 4, 0])] {
         put_record(&store, &key, json!({"keep_s": keep_s})).await;
         Box::pin(keeper.run_round(100 * MINUTE_MS)).await.unwrap();
-        for (job, count) in [&ended_job, &job].into_iter().zip(counts) {
+        for (job, count) in
+            [&ended_job, &job, &recorded_job, &cancelled_job].into_iter().zip(counts)
+        {
             assert_eq!(count_objects(&store, &keys::segment(job, "")).await, count);
         }
     }

@@ -111,11 +111,13 @@ test("an empty interval names its cause, and parts need no driver", async () => 
   await harness.store.delete(buckets.results, [keys.archive_part(first.id, "video", "000000000")]);
   await second.pack(2, "", { isRecorded: false });
   await second.pack(2, "");
+  await second.pack(3, "", { lost: 2 });
 
   assert.match(await explain(1, 3), /has expired, or was deleted to make room/);
   assert.match(await explain(20, 90), /Nothing was sent then/);
   assert.match(await explain(105, 107), /the quota was full/);
   assert.equal((await request(109, 111)).status, 200);
+  assert.match(await explain(112.5, 115), /is damaged, or its transform/);
   assert.match(await explain(120, 130), /not archived yet, which/);
   assert.match(await explain(200, 210), /The publisher sent no video/);
 

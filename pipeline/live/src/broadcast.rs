@@ -221,6 +221,8 @@ impl Broadcast {
 
     /// Continues a timeline that was just read, and that another process has written.
     fn note_takeover(&mut self) {
+        // After a long outage all originals have expired, so nothing says where it would continue.
+        self.timeline.take_if(|own| self.planned.hides_original && own.duration_s() == 0.0);
         if let Some(timeline) = &mut self.timeline {
             timeline.note_takeover();
             self.committed_losses = timeline.losses().clone();

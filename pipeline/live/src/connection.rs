@@ -62,6 +62,7 @@ pub struct Status {
     /// Who has closed the connection, and when.
     pub closed: OnceLock<(Closed, SystemTime)>,
     pub lost_packets: AtomicU64,
+    pub damaged_packets: AtomicU64,
     /// This is 0 unless the publisher has said how many tracks it sends.
     pub announced_tracks: AtomicU8,
     pub last_media_at: watch::Receiver<Instant>,
@@ -139,6 +140,7 @@ impl Receiver {
             opened_at: self.opened_at,
             closed: OnceLock::new(),
             lost_packets: AtomicU64::new(0),
+            damaged_packets: AtomicU64::new(0),
             announced_tracks: AtomicU8::new(0),
             last_media_at,
         });

@@ -349,6 +349,54 @@ async fn srt_counts_the_packets_that_no_retransmission_delivers() {
 
 #[tokio::test]
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
+async fn srt_reports_a_damaged_packet_and_follows_a_change_of_the_sample_rate() {
+    let mut ingest = Ingest::start().await;
+    let mut sent = Vec::new();
+    for rate in [48_000, 44_100] {
+        let arguments = format!(
+            "-v error -f lavfi -i testsrc2=size=160x90 -f lavfi -i sine=r={rate} -t 3 \
+             -c:v libx264 -preset ultrafast -g 25 -c:a aac -f mpegts -"
+        );
+        sent.extend(
+            Command::new("ffmpeg").args(arguments.split(' ')).output().await.unwrap().stdout,
+        );
+    }
+    fs::write(ingest.path("sent.ts"), [&sent[..10 * 188], &sent[11 * 188..]].concat()).unwrap();
+
+    let mut ffmpeg = Command::new("ffmpeg");
+    ffmpeg.args(["-v", "error", "-f", "data", "-raw_packet_size", "1316", "-i"]);
+    ffmpeg.arg(ingest.path("sent.ts")).args(["-map", "0", "-c", "copy", "-f", "data"]);
+    ffmpeg.arg(ingest.srt_url(&format!("passphrase={PASSPHRASE}")));
+    let _publisher = ffmpeg.stdin(Stdio::null()).kill_on_drop(true).spawn().unwrap();
+    let connection = ingest.admit().await.connection;
+    let mut recorder = ingest.record(connection).await;
+
+    let files = recorder.list_files().unwrap();
+    let mut timeline = ingest.begin_broadcast(&fs::read(&files[1]).unwrap()).await;
+    let arrival = live::Arrival { connected_unix_s: 0.0, completed_unix_s: 6.0 };
+    let mut chunks = Vec::new();
+    for file in files {
+        if live::is_first_of_run(file.to_str().unwrap()) {
+            chunks.extend(timeline.interrupt());
+        }
+        // The frames between the change and the next keyframe are of no use.
+        if let Ok(recording) = Recording::parse(&fs::read(file).unwrap()) {
+            chunks.extend(timeline.append(recording, arrival));
+        }
+    }
+    chunks.extend(timeline.end());
+    assert_eq!(chunks.last().unwrap().chunk.format, 1);
+    assert!(
+        chunks.iter().map(|packed| packed.chunk.sent.count).sum::<u64>() >= 125,
+        "at most one GOP is lost"
+    );
+
+    let reasons = format!("{:?}", recorder.take_losses().explain());
+    assert!(reasons.contains("arrived damaged"), "{reasons}");
+}
+
+#[tokio::test]
+#[ignore = "needs ffmpeg and the S3 server: run make test"]
 async fn a_hostile_connection_or_a_crashed_receiver_ends_only_itself() {
     let mut ingest = Ingest::start().await;
     let victim = publish(&ingest.rtmp_url(), &[]);

@@ -114,7 +114,9 @@ impl Recorder {
 
     /// Returns the losses and resets their counts. The reason for a disconnection stays.
     pub fn take_losses(&mut self) -> Losses {
-        self.losses.add(Loss::NetworkPackets, self.status.lost_packets.swap(0, Ordering::Relaxed));
+        let Status { lost_packets, damaged_packets, .. } = &*self.status;
+        self.losses.add(Loss::NetworkPackets, lost_packets.swap(0, Ordering::Relaxed));
+        self.losses.add(Loss::DamagedPackets, damaged_packets.swap(0, Ordering::Relaxed));
         let losses = mem::take(&mut self.losses);
         self.losses.disconnection.clone_from(&losses.disconnection);
         losses
@@ -156,7 +158,7 @@ async fn feed(
                 ensure!(runs < INITIAL_RUNS + age.as_secs(), "Its format changes too often.");
                 let arguments =
                     live::build_recorder_arguments(connection.protocol, audio_mode, runs);
-                *running = Some(Ffmpeg::start(arguments, directory)?);
+                *running = Some(Ffmpeg::start(arguments, directory, connection.status.clone())?);
                 runs += 1;
             }
             Report::Media(bytes) => {
@@ -179,7 +181,11 @@ struct Ffmpeg {
 }
 
 impl Ffmpeg {
-    fn start(arguments: Vec<String>, directory: &Path) -> anyhow::Result<Self> {
+    fn start(
+        arguments: Vec<String>,
+        directory: &Path,
+        status: Arc<Status>,
+    ) -> anyhow::Result<Self> {
         let mut command = Command::from(vp_sandbox::command("ffmpeg", directory)?);
         command.args(arguments).kill_on_drop(true);
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
@@ -187,7 +193,7 @@ impl Ffmpeg {
         let mut child = command.spawn().context("ffmpeg cannot be started")?;
         let input = child.stdin.take().context("ffmpeg has no input")?;
         let log = child.stderr.take().context("ffmpeg has no log")?;
-        Ok(Self { child, input, problem: spawn_local(find_problem(log)) })
+        Ok(Self { child, input, problem: spawn_local(find_problem(log, status)) })
     }
 
     async fn write(&mut self, bytes: &[u8], timeout: Duration) -> anyhow::Result<()> {
@@ -215,11 +221,13 @@ impl Ffmpeg {
 }
 
 /// Reads the log to its end, so that ffmpeg never waits for a reader.
-async fn find_problem(log: ChildStderr) -> Option<String> {
+async fn find_problem(log: ChildStderr, status: Arc<Status>) -> Option<String> {
     let mut lines = BufReader::new(log).split(b'\n');
     let mut problem = None;
     while let Ok(Some(line)) = lines.next_segment().await {
-        problem = problem.or_else(|| live::explain_log_line(&String::from_utf8_lossy(&line)));
+        let line = String::from_utf8_lossy(&line);
+        status.damaged_packets.fetch_add(live::reports_damage(&line).into(), Ordering::Relaxed);
+        problem = problem.or_else(|| live::explain_log_line(&line));
     }
     problem
 }

@@ -1,8 +1,10 @@
 //! Holds back the beginning of MPEG-TS until its program map table (PMT) shows its tracks, and
-//! whether the recorder can copy the audio.
+//! whether the recorder can copy the audio. ffmpeg does not notice if copied AAC changes its
+//! format, so that begins a new file.
 //! The formats are in section 2.4 of ITU-T H.222.0.
 
 use std::mem;
+use std::ops::RangeInclusive;
 
 use vp_media::live::AudioMode;
 
@@ -27,7 +29,17 @@ pub struct TsWriter {
     held: Vec<u8>,
     /// No PMT begins in this many of the held bytes.
     searched_bytes: usize,
-    is_open: bool,
+    /// It is `None` while the beginning is held back.
+    audio_mode: Option<AudioMode>,
+    /// This is of the first AAC track that has appeared.
+    aac: Option<Aac>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+struct Aac {
+    pid: u32,
+    /// The profile, the sample rate and the channels in the ADTS header.
+    format: u32,
 }
 
 impl TsWriter {
@@ -36,8 +48,8 @@ impl TsWriter {
         if payload.is_empty() {
             return vec![];
         }
-        if self.is_open {
-            return vec![Report::Media(payload)];
+        if self.audio_mode.is_some() {
+            return self.pass_on(payload);
         }
 
         self.held.extend(payload);
@@ -76,14 +88,34 @@ impl TsWriter {
     }
 
     fn open_file(&mut self, audio_mode: AudioMode) -> Vec<Report> {
-        self.is_open = true;
-        vec![Report::NewFile(audio_mode), Report::Media(mem::take(&mut self.held))]
+        self.audio_mode = Some(audio_mode);
+        let held = mem::take(&mut self.held);
+        [vec![Report::NewFile(audio_mode)], self.pass_on(held)].concat()
+    }
+
+    /// A packet that spans two payloads is not looked at, but the next one with audio is.
+    fn pass_on(&mut self, mut payload: Vec<u8>) -> Vec<Report> {
+        let is_change = |packet| {
+            find_aac(packet).is_some_and(|next| {
+                let known = self.aac.get_or_insert(next);
+                known.pid == next.pid && mem::replace(known, next) != next
+            })
+        };
+        let is_aligned = |start: &usize| {
+            payload[*start..].iter().step_by(PACKET_BYTES).take(3).all(|byte| *byte == SYNC_BYTE)
+        };
+        let start = (0..payload.len().min(PACKET_BYTES)).find(is_aligned).unwrap_or(0);
+        let change = payload[start..].chunks_exact(PACKET_BYTES).position(is_change);
+        let Some(index) = change.filter(|_| self.audio_mode == Some(AudioMode::Copy)) else {
+            return vec![Report::Media(payload)];
+        };
+        let rest = payload.split_off(start + index * PACKET_BYTES);
+        vec![Report::Media(payload), Report::NewFile(AudioMode::Copy), Report::Media(rest)]
     }
 }
 
-/// Returns what follows the table id, if a PMT begins in this packet. The packet's PID does not
-/// matter, because the start code of audio and video reads as the table id 0.
-fn find_pmt(mut packet: &[u8]) -> Option<&[u8]> {
+/// Returns the PID and the payload, if a table or a PES packet begins in this packet.
+fn find_unit(mut packet: &[u8]) -> Option<(u32, &[u8])> {
     const UNIT_START: u32 = 1 << 22;
     const HAS_ADAPTATION_FIELD: u32 = 1 << 5;
 
@@ -91,10 +123,29 @@ fn find_pmt(mut packet: &[u8]) -> Option<&[u8]> {
     if header & HAS_ADAPTATION_FIELD != 0 {
         skip_field(&mut packet, 1)?;
     }
+    let is_start = header >> 24 == u32::from(SYNC_BYTE) && header & UNIT_START != 0;
+    is_start.then_some((header >> 8 & 0x1fff, packet))
+}
+
+/// Returns what follows the table id, if a PMT begins in this packet. The packet's PID does not
+/// matter, because the start code of audio and video reads as the table id 0.
+fn find_pmt(packet: &[u8]) -> Option<&[u8]> {
+    let (_, mut payload) = find_unit(packet)?;
     // The pointer field skips the end of the previous section.
-    skip_field(&mut packet, 1)?;
-    let table_id = take_number(&mut packet, 1)?;
-    (header & UNIT_START != 0 && table_id == PMT_TABLE_ID).then_some(packet)
+    skip_field(&mut payload, 1)?;
+    (take_number(&mut payload, 1)? == PMT_TABLE_ID).then_some(payload)
+}
+
+fn find_aac(packet: &[u8]) -> Option<Aac> {
+    const AUDIO_START_CODES: RangeInclusive<u32> = 0x1c0..=0x1df;
+
+    let (pid, mut payload) = find_unit(packet)?;
+    let is_audio = AUDIO_START_CODES.contains(&take_number(&mut payload, 4)?);
+    let _length_and_flags = take_number(&mut payload, 4)?;
+    skip_field(&mut payload, 1)?;
+    let is_adts = take_number(&mut payload, 2)? & 0xfff6 == 0xfff0;
+    let format = take_number(&mut payload, 2)? & 0xfdc0;
+    (is_audio && is_adts).then_some(Aac { pid, format })
 }
 
 /// The encoder takes any audio, so it gets all that may not be AAC.

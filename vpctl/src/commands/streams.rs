@@ -101,7 +101,8 @@ async fn change(web: &ClusterStore, screen: &Screen, owner: &str, changes: Strea
     if is_shorter(new.keep_s, old.keep_s)
         || is_shorter(retention.resolve_rows_s(), old.retention().resolve_rows_s())
     {
-        let question = format!("This deletes all in the archive of {stream} that is older.");
+        let kept = describe_retention(retention);
+        let question = format!("Stream {stream} then {kept}, and loses all that is older.");
         confirm_deletion(screen, &question, yes).await?;
     }
 
@@ -114,6 +115,9 @@ async fn change(web: &ClusterStore, screen: &Screen, owner: &str, changes: Strea
     let mut record = json!(new);
     record["id"] = json!(path.id);
     let exit = view::show(screen, &record, &text);
+    if new.recipe != old.recipe || new.keep_s.is_some() != old.keep_s.is_some() {
+        screen.note("a running broadcast ends, and the next begins at once");
+    }
     note_capacity(web, screen, owner, retention).await;
     exit
 }

@@ -125,6 +125,9 @@ export class StreamContent {
   /** Submits a job that makes a video of an interval, which ends now at the latest. */
   async export(stream: StreamPath, wanted: Interval, recipe?: CatalogEntry): Promise<string> {
     const { actions, parts, streams } = this.#dependencies;
+    if (wanted.from_unix_ms > Date.now()) {
+      throw new ApiError(400, "bad-request", "An export cannot begin in the future.");
+    }
     const interval = { ...wanted, to_unix_ms: Math.min(wanted.to_unix_ms, Date.now()) };
     checkDuration(interval, "An export", MAX_EXPORT_HOURS);
 
@@ -242,8 +245,14 @@ export class StreamContent {
 
     if (from_unix_ms < archive.end.unix_ms) {
       const next = await parts.find(archive, (end) => end.unix_ms <= from_unix_ms);
-      const isMissing = !next || next.start.unix_ms > from_unix_ms;
-      return isMissing ? "It has expired, or was deleted to make room." : NOTHING_SENT;
+      if (!next || next.start.unix_ms > from_unix_ms) {
+        return "It has expired, or was deleted to make room.";
+      }
+      const tracks = [next.video, next.audio].filter((track) => track != null);
+      const numbers = tracks.map(({ segments }) => segments[0]?.place?.number ?? 0);
+      return tracks.length > 0 && Math.min(...numbers) > next.start.segment
+        ? "It is damaged, or its transform was over an hour behind."
+        : NOTHING_SENT;
     }
     if (!job.live) return NO_BROADCAST;
     if (input?.hides_original) return "It is not archived yet, or the transform is behind.";

@@ -60,6 +60,20 @@ export function formatRows(rows: { time_s: number; [field: string]: unknown }[])
   return rows.map((row) => `${JSON.stringify(row).replace(":", ": ")}\n`).join("");
 }
 
+/** Beyond the end of the fixture, its last segment repeats with later timestamps. */
+function readMediaSegment(kind: string, number: number): Buffer {
+  const read = (number: number) => previewFiles()[`${kind}-${number}.m4s`]!;
+  const last = DURATION_S / SEGMENT_S - 1;
+  if (number <= last) return read(number);
+
+  const findTime = (segment: Buffer) => segment.indexOf("tfdt") + 8;
+  const readTime = (segment: Buffer) => segment.readBigUInt64BE(findTime(segment));
+  const segment = Buffer.from(read(last));
+  const step = readTime(segment) - readTime(read(last - 1));
+  segment.writeBigUInt64BE(readTime(segment) + BigInt(number - last) * step, findTime(segment));
+  return segment;
+}
+
 /** Submits a broadcast, and returns functions that play the later steps of its job. */
 export async function submitBroadcast(
   harness: Harness,
@@ -79,10 +93,9 @@ export async function submitBroadcast(
   await harness.put(buckets.cluster, keys.newest_broadcast(owner, stream), JSON.stringify({ job }));
 
   const storeSegment = async (number: number, fields: Partial<Segment> = {}) => {
-    const files = previewFiles();
     const read = (kind: string): [Buffer, Buffer] => [
-      files[`${kind}.mp4`]!,
-      files[`${kind}-${Math.min(number, DURATION_S / SEGMENT_S - 1)}.m4s`]!,
+      previewFiles()[`${kind}.mp4`]!,
+      readMediaSegment(kind, number),
     ];
     const tracks = fields.duration_s === 0 ? {} : { video: read("video"), audio: read("audio") };
     const unix_ms = started_unix_ms + 1000 * SEGMENT_S * number;
@@ -130,9 +143,9 @@ export async function submitBroadcast(
       return writeRecord(keys.result(job), { state: "processing", generation: 1, live, archive });
     },
     /** Archives the next segments with these rows. The next `report` or `close` announces that. */
-    pack: async (count: number, rows: string, { isRecorded = true } = {}) => {
+    pack: async (count: number, rows: string, { isRecorded = true, lost = 0 } = {}) => {
       const numbers = Array.from({ length: count }, (_, index) => archive.video.segment + index);
-      const stored = await Promise.all(numbers.map((number) => storeSegment(number)));
+      const stored = await Promise.all(numbers.slice(lost).map((number) => storeSegment(number)));
       const describeTrack = (kind: "video" | "audio") => ({
         init_bytes: stored[0]!.record[kind]!.init_bytes,
         codec: stored[0]!.record[kind]!.codec,

@@ -25,7 +25,7 @@ pub use cutter::Cutting;
 pub use mux::write_input;
 pub use recorder::{
     AudioMode, CODEC_ADVICE, FLV_PROBE_MS, MAX_KEYFRAME_WAIT_S, NO_VIDEO, Protocol,
-    build_recorder_arguments, explain_log_line, is_first_of_run,
+    build_recorder_arguments, explain_log_line, is_first_of_run, reports_damage,
 };
 pub use recording::{Keyframe, Recording};
 pub use timeline::{Arrival, MAX_RECORDING_S, PackedChunk, Timeline};

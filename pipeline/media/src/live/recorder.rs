@@ -86,6 +86,11 @@ pub fn is_first_of_run(path: &str) -> bool {
     path.ends_with("-000000000.mp4")
 }
 
+/// Whether this line of the recorder's log says that a packet lacks some of its bytes.
+pub fn reports_damage(line: &str) -> bool {
+    line.contains("corrupt input packet")
+}
+
 /// Returns sentences for the user if this line of the recorder's log shows a problem with the
 /// stream. It has to match text, because ffmpeg has no codes for these cases.
 pub fn explain_log_line(line: &str) -> Option<String> {

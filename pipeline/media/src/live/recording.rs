@@ -220,8 +220,7 @@ impl Recording {
         self.frames.iter_mut().chain(&mut self.audio)
     }
 
-    /// Whether its audio is too fast or too slow throughout, unlike with jitter or a gap. ffmpeg
-    /// keeps the first sample rate of AAC in MPEG-TS, so only this shows that it has changed.
+    /// Whether its audio is too fast or too slow throughout, unlike with jitter or a gap.
     pub(super) fn has_mistimed_audio(&self) -> bool {
         // In MPEG-TS several packets share one timestamp, so the speed is measured over many.
         const PACKETS: usize = 16;

@@ -22,6 +22,7 @@ pub enum Loss {
     ExtraTrackMs,
     TimestampJumps,
     NetworkPackets,
+    DamagedPackets,
     UnusableRecordings,
     /// A connection ended far ahead of real time, so its send buffer may have been discarded.
     EndsAheadOfTime,
@@ -70,6 +71,9 @@ impl Loss {
             }
             Self::NetworkPackets => {
                 format!("The network lost {}. Raise the latency of SRT.", count("packet"))
+            }
+            Self::DamagedPackets => {
+                format!("{} arrived damaged, which can distort what follows.", count("packet"))
             }
             Self::UnusableRecordings => {
                 format!("The recording lacks {} of the stream without usable video.", count("part"))

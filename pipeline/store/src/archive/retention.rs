@@ -193,10 +193,12 @@ impl Keeper {
         let plan = objects.read_intact::<PlanOutline>(results, &keys::plan(&survey.job)).await?;
         survey.planned =
             plan.as_ref().and_then(PlanOutline::broadcast).cloned().unwrap_or_default();
-        survey.retention = changed.unwrap_or(survey.planned.retention);
         let result = objects.read_intact::<JobResult>(results, &keys::result(&survey.job)).await?;
         survey.is_over = result.as_ref().is_some_and(|result| result.state.is_final());
         survey.ends = result.and_then(|result| result.archive).unwrap_or_default();
+        let awaits_recording = !survey.is_over && survey.planned.max_recording_s > 0.0;
+        survey.retention =
+            changed.filter(|_| !awaits_recording).unwrap_or(survey.planned.retention);
 
         survey.due_unix_ms = 0;
         let retention = self.limit_retention(survey).await;
@@ -207,16 +209,36 @@ impl Keeper {
             return Ok(());
         }
 
-        let has_parts = survey.ends.video.part + survey.ends.rows.part > 0;
-        if has_parts && retention.keep_s.is_some() && survey.is_empty() {
-            let record = jobs::read(&self.store, &survey.job).await?;
-            // The recordings from before a stream had a retention stay, as does a failure.
-            if record.state == jobs::JobState::Done && record.outputs.is_empty() {
+        let mut rest_due = u64::MAX;
+        if let Some(keep_s) = retention.keep_s
+            && survey.video.oldest.is_none()
+        {
+            rest_due = self.delete_rest(survey, keep_s, round).await?;
+        }
+        survey.due_unix_ms = video_due.min(rows_due).min(rest_due);
+        Ok(())
+    }
+
+    /// Deletes what a broadcast has left besides its parts of video, or returns when that expires.
+    async fn delete_rest(&self, survey: &Survey, keep_s: u64, round: &Round) -> Result<u64, Error> {
+        let record = jobs::read(&self.store, &survey.job).await?;
+        if record.state == jobs::JobState::Done {
+            let has_parts = survey.ends.video.part + survey.ends.rows.part > 0;
+            // The recordings from before a stream had a retention stay.
+            if has_parts && survey.rows.oldest.is_none() && record.outputs.is_empty() {
                 jobs::delete(&self.store, &record).await?;
             }
+            return Ok(u64::MAX);
         }
-        survey.due_unix_ms = video_due.min(rows_due);
-        Ok(())
+
+        // The last segments of a broadcast that was cancelled or has failed are in no part.
+        let closed_unix_ms = record.closed_unix_ms.unwrap_or(round.now_unix_ms);
+        let expires_unix_ms = closed_unix_ms.saturating_add(keep_s.saturating_mul(1000));
+        if expires_unix_ms > round.now_unix_ms {
+            return Ok(expires_unix_ms);
+        }
+        self.store.objects.delete_all(&self.store.results, &keys::segment(&survey.job, "")).await?;
+        Ok(u64::MAX)
     }
 
     /// Applies the owner's limit to a running broadcast, as the web app does to all other jobs.
@@ -268,13 +290,15 @@ impl Keeper {
         if !surveys.iter().any(|survey| survey.may_make_room() && !survey.is_over) {
             return Ok(false);
         }
-        let job_bytes = self.job_bytes.entry(owner.to_owned()).or_default();
-        let Some(room) = job_bytes.measure_room(&self.store, &self.web, owner).await? else {
-            return Ok(false);
-        };
-
-        let mut bytes: u64 = surveys.iter().map(Survey::count_bytes).sum();
+        let all_bytes: u64 = surveys.iter().map(Survey::count_bytes).sum();
         let mut candidates: Vec<_> = surveys.iter_mut().filter(|own| own.may_make_room()).collect();
+        let sizes = candidates.iter().map(|own| own.video.count_bytes(&own.ends.video));
+        let mut bytes: u64 = sizes.sum();
+
+        let job_bytes = self.job_bytes.entry(owner.to_owned()).or_default();
+        let room = job_bytes.measure_room(&self.store, &self.web, owner, all_bytes - bytes);
+        let Some(room) = room.await? else { return Ok(false) };
+
         let mut deletions = 0;
         while bytes > room && deletions < MAX_DELETIONS_PER_ROUND {
             let find_age = |(index, survey): (usize, &&mut Survey)| {
@@ -415,21 +439,21 @@ impl Survey {
         if series == Series::Video { &mut self.video } else { &mut self.rows }
     }
 
-    fn is_empty(&self) -> bool {
-        self.video.oldest.is_none() && self.rows.oldest.is_none()
-    }
-
     /// Video of format version 0 was recorded on the promise that a full quota deletes nothing.
     fn may_make_room(&self) -> bool {
         self.retention.keep_s.is_some() && self.planned.target_s > 0
     }
 
     fn count_bytes(&self) -> u64 {
+        self.video.count_bytes(&self.ends.video) + self.rows.count_bytes(&self.ends.rows)
+    }
+}
+
+impl Remainder {
+    /// Without a start it counts nothing, because too much would make other video give way.
+    fn count_bytes(&self, end: &ArchivePosition) -> u64 {
         let sum = |position: &ArchivePosition| position.bytes.iter().sum::<u64>();
-        let count = |remainder: &Remainder, end| {
-            sum(end).saturating_sub(remainder.start.as_ref().map_or(0, sum))
-        };
-        count(&self.video, &self.ends.video) + count(&self.rows, &self.ends.rows)
+        self.start.as_ref().map_or(0, |start| sum(end).saturating_sub(sum(start)))
     }
 }
 

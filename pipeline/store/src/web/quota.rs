@@ -70,6 +70,8 @@ pub enum Level {
 const LOW_SHARE: f64 = 0.8;
 /// Streams with a retention fill a quota up to this share, so that the rest stays for uploads.
 const STREAMS_SHARE: f64 = 0.9;
+/// They may always have this share, so that a quota that is full of other things stops no camera.
+const MIN_STREAMS_SHARE: f64 = 0.05;
 /// The level stays [`Level::Dropping`] for this long after a deletion.
 const DROPPING_MS: u64 = 3600 * 1000;
 /// An owner's jobs are counted this often, because there can be many.
@@ -109,7 +111,8 @@ pub async fn find_streams_share(
 pub struct JobBytes(Option<(u64, Instant)>);
 
 impl JobBytes {
-    /// Returns how many bytes the owner's archives may have before their oldest video must go.
+    /// Returns how much video the owner's streams with a retention may have before the oldest must
+    /// go. `kept_bytes` is the rest of the archives.
     ///
     /// # Errors
     /// As for [`find_streams_share`].
@@ -118,9 +121,11 @@ impl JobBytes {
         store: &Store,
         web: &ClusterStore,
         owner: &str,
+        kept_bytes: u64,
     ) -> Result<Option<u64>, StoreError> {
         let Some(share) = find_streams_share(web, owner).await? else { return Ok(None) };
-        Ok(Some(share.saturating_sub(self.measure(store, web, owner).await?)))
+        let room = share.saturating_sub(kept_bytes + self.measure(store, web, owner).await?);
+        Ok(Some(room.max((share as f64 * MIN_STREAMS_SHARE / STREAMS_SHARE) as u64)))
     }
 
     /// Adds the owner's archives to the jobs, and compares that with the quota.

@@ -291,10 +291,9 @@ impl ClusterStore {
             if stream.options.recipe != options.recipe {
                 self.check_live_recipe(options).await?;
             }
-            // The keeper must not go on with a shorter retention than the stream shows.
-            if stream.options.retention() != options.retention() {
-                self.write(&keys::retention(&path.owner, &path.id), &options.retention()).await?;
-            }
+            // This record decides what is deleted, and an interrupted change can have left other
+            // times in it than the stream shows.
+            self.write(&keys::retention(&path.owner, &path.id), &options.retention()).await?;
             Ok((Some(Stream { options: options.clone(), ..stream }), ()))
         };
         update(&self.objects, &self.bucket, &path.record_key(), change).await

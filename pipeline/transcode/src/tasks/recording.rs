@@ -33,6 +33,8 @@ use crate::task_list::{list_indexing_stages, list_tasks};
 
 /// A broadcast is registered at most this long after its first frame.
 const MAX_REGISTRATION_DELAY_MS: u64 = 600_000;
+/// An export that begins later than this says so.
+const MAX_LATE_START_MS: u64 = 60_000;
 const ALL_TIME: Range<u64> = 0..u64::MAX;
 
 pub async fn lay_out_recording(attempt: &Attempt<'_>) -> Result<Layout, Failure> {
@@ -102,6 +104,7 @@ pub async fn lay_out_export(
         return Err(Failure::bad_video(Vec::from_iter(sentences.chain(causes)).join(" ")));
     }
 
+    layout.assembly.warnings.extend(explain_late_start(&excerpts, export));
     let mut losses = Losses::default();
     let shown = excerpts.iter().filter(|excerpt| !excerpt.select().shown.is_empty());
     losses.add(Loss::Reconnects, shown.clone().count() as u64 - 1);
@@ -215,6 +218,21 @@ fn explain_lacks(excerpts: &[Excerpt]) -> Vec<String> {
         format!("The recording lacks {}, because {}.", format_duration(duration_s), lack.explain())
     };
     totals_s.into_iter().map(explain).collect()
+}
+
+/// A broadcast that has expired entirely leaves no trace, so this cannot name the cause.
+fn explain_late_start(excerpts: &[Excerpt], export: &PlannedExport) -> Option<Warning> {
+    let mut selections = excerpts.iter().map(Excerpt::select);
+    let first = selections.find_map(|own| Some(own.chunks[own.shown].first()?.0))?;
+    let delay_ms = first.span_unix_ms().start.saturating_sub(export.from_unix_ms);
+    let message = format!(
+        "It begins {} late, because nothing was sent before, or that has expired.",
+        format_duration(delay_ms as f64 / 1000.0)
+    );
+    let is_explained =
+        excerpts.iter().flat_map(|own| &own.lacks_s).any(|own| own.0 == Lack::Expired);
+    let is_late = delay_ms > MAX_LATE_START_MS && !is_explained;
+    is_late.then(|| Warning::new(WarningCode::NotRecorded, message))
 }
 
 fn explain_absence(message: &str) -> Layout {

@@ -204,6 +204,9 @@ async fn an_export_crosses_parts_and_broadcasts_with_the_audio_of_its_frames() {
     assert!(reason.contains("has expired") && reason.contains("is damaged"), "{reason}");
     assert_eq!(reason.matches("lacks 4").count(), 2, "{reason}");
 
+    let reason = export(&fixture, 20.0, 103.5).await.unwrap().finished.reason().unwrap();
+    assert!(reason.starts_with("It begins 80 s late"), "{reason}");
+
     let failure = export(&fixture, 20.0, 90.0).await.err().unwrap();
     assert!(failure.reason.contains("no video from this time"), "{failure}");
 }

@@ -102,6 +102,9 @@ async fn fetch(store: &Store, screen: &Screen, job: &Job, directory: &Path) -> E
     if let Some(problem) = describe_deleted_outputs(job) {
         return Err(Failure::with_advice(format!("job {id}: {problem}"), advise_retry(job)));
     }
+    if job.is_broadcast && job.outputs.is_empty() {
+        screen.note("this broadcast has no recording; `vpctl streams export` makes a video of it");
+    }
 
     let paths = download(store, job, directory).await?;
     view::show(screen, &paths, &view::render_lines("verified  ", &paths))
