@@ -257,9 +257,14 @@ test("the viewers of a stream list nothing, and share their reads", async (t) =>
       ),
     );
   const live = [link, `${link}/live/live-v0.m3u8`, `${link}/live/live-a0.m3u8`];
-  await view(live);
-
   const isViewers = (line: string) => line.includes(broadcast.id) || line.includes(id);
+  const findListings = () => requests.filter((line) => isViewers(line) && line.includes("prefix="));
+  requests = [];
+  await view(live);
+  assert.deepEqual(findListings(), []);
+
+  // The first request for the past lists the broadcasts, and a later one only if another has begun.
+  await view([`${stream}/rows/${ROWS_NAME}`]);
   requests = [];
   for (let number = 3; number < 13; number++) {
     for (let step = 0; step < 8; step++) {
@@ -283,8 +288,5 @@ test("the viewers of a stream list nothing, and share their reads", async (t) =>
     `/api/jobs/${broadcast.id}/rows/${ROWS_NAME}?after=latest`,
     `/api/jobs/${broadcast.id}/live/live-v0.m3u8`,
   ]);
-  assert.deepEqual(
-    requests.filter((line) => isViewers(line) && line.includes("prefix=")),
-    [],
-  );
+  assert.deepEqual(findListings(), []);
 });

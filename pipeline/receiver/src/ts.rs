@@ -95,7 +95,7 @@ impl TsWriter {
 
     /// A packet that spans two payloads is not looked at, but the next one with audio is.
     fn pass_on(&mut self, mut payload: Vec<u8>) -> Vec<Report> {
-        let is_change = |packet| {
+        let is_change = |packet: &[u8; PACKET_BYTES]| {
             find_aac(packet).is_some_and(|next| {
                 let known = self.aac.get_or_insert(next);
                 known.pid == next.pid && mem::replace(known, next) != next
@@ -105,7 +105,7 @@ impl TsWriter {
             payload[*start..].iter().step_by(PACKET_BYTES).take(3).all(|byte| *byte == SYNC_BYTE)
         };
         let start = (0..payload.len().min(PACKET_BYTES)).find(is_aligned).unwrap_or(0);
-        let change = payload[start..].chunks_exact(PACKET_BYTES).position(is_change);
+        let change = payload[start..].as_chunks().0.iter().position(is_change);
         let Some(index) = change.filter(|_| self.audio_mode == Some(AudioMode::Copy)) else {
             return vec![Report::Media(payload)];
         };

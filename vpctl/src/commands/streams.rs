@@ -112,8 +112,13 @@ async fn change(web: &ClusterStore, screen: &Screen, owner: &str, changes: Strea
         .as_ref()
         .map_or("the default recipe".into(), |name| format!("the recipe {name}"));
     let text = format!("stream {stream} has {recipe}, and {}\n", describe_retention(retention));
-    let mut record = json!(new);
-    record["id"] = json!(path.id);
+    let record = json!({
+        "id": path.id,
+        "name": new.name,
+        "recipe": new.recipe,
+        "keep_s": new.keep_s,
+        "keep_rows_s": new.keep_rows_s,
+    });
     let exit = view::show(screen, &record, &text);
     if new.recipe != old.recipe || new.keep_s.is_some() != old.keep_s.is_some() {
         screen.note("a running broadcast ends, and the next begins at once");

@@ -46,7 +46,7 @@ interface Cursor {
 }
 
 interface Broadcasts {
-  /** The record that named the newest broadcast before they were listed. */
+  /** The id of the newest broadcast before they were listed. */
   newest: string | undefined;
   /** The oldest comes first. */
   markers: Marker[];
@@ -69,14 +69,15 @@ interface Dependencies {
 export class StreamContent {
   readonly #dependencies: Dependencies;
   readonly #broadcasts = new ReadCache<Broadcasts>(1000);
+  readonly #newestIds = new ReadCache<string | undefined>(1000);
 
   constructor(dependencies: Dependencies) {
     this.#dependencies = dependencies;
   }
 
   async findNewestBroadcast(stream: StreamPath): Promise<Job | undefined> {
-    const newest = (await this.#listBroadcasts(stream)).at(-1);
-    return newest && this.#readBroadcast(stream, newest.job);
+    const newest = await this.#findNewestId(stream);
+    return newest === undefined ? undefined : this.#readBroadcast(stream, newest);
   }
 
   /**
@@ -84,13 +85,12 @@ export class StreamContent {
    * player stays with that broadcast up to its end, even if the next one has begun.
    */
   async serveLive(stream: StreamPath, name: string, origin: Origin): Promise<FileResponse> {
-    const broadcasts = await this.#listBroadcasts(stream);
-    const [, id = broadcasts.at(-1)?.job, ownName = name] = /^(\w{20})\.(.*)$/.exec(name) ?? [];
-    const index = broadcasts.findIndex(({ job }) => job === id);
-    const replacedUnixMs = broadcasts[index + 1]?.submittedUnixMs ?? Infinity;
-    const isRecent = index >= 0 && replacedUnixMs > Date.now() - LIVE_GRACE_MS;
+    const newest = await this.#findNewestId(stream);
+    const [, id = newest, ownName = name] = /^(\w{20})\.(.*)$/.exec(name) ?? [];
+    const isRecent =
+      id !== undefined && (id === newest || (await this.#isJustReplaced(stream, id)));
 
-    const job = isRecent && (await this.#readBroadcast(stream, id!));
+    const job = isRecent && (await this.#readBroadcast(stream, id));
     if (!job) throw new ApiError(404, "live-unknown", "Nobody is sending to this stream.");
     return this.#dependencies.files.serveLive(job, ownName, origin, `${job.job}.`);
   }
@@ -178,14 +178,33 @@ export class StreamContent {
     };
   }
 
+  /** No record names the newest broadcast if that is of format version 0. */
+  async #findNewestId(stream: StreamPath): Promise<string | undefined> {
+    return (await this.#readNewestId(stream)) ?? (await this.#listBroadcasts(stream)).at(-1)?.job;
+  }
+
+  #readNewestId({ owner, id }: StreamPath): Promise<string | undefined> {
+    if (!isStreamId(id)) refuseUnknownStream();
+    const read = () => this.#dependencies.streams.readNewestBroadcast(owner, id);
+    return this.#newestIds.get(`${owner}/${id}`, BROADCASTS_MAX_AGE_MS, read);
+  }
+
+  async #isJustReplaced(stream: StreamPath, jobId: string): Promise<boolean> {
+    const broadcasts = await this.#listBroadcasts(stream);
+    const index = broadcasts.findIndex(({ job }) => job === jobId);
+    const replacedUnixMs = broadcasts[index + 1]?.submittedUnixMs ?? Infinity;
+    return index >= 0 && replacedUnixMs > Date.now() - LIVE_GRACE_MS;
+  }
+
   /** Lists the broadcasts, oldest first. It throws if there are none, and no such stream either. */
   async #listBroadcasts({ owner, id }: StreamPath): Promise<Marker[]> {
     const { index, streams } = this.#dependencies;
-    if (!isStreamId(id)) refuseUnknownStream();
+    const newest = await this.#readNewestId({ owner, id });
 
     const prefix = keys.broadcasts(owner, id);
-    const { markers } = await this.#broadcasts.get(prefix, BROADCASTS_MAX_AGE_MS, async (last) => {
-      const newest = await streams.readNewestBroadcast(owner, id);
+    const known = this.#broadcasts.last(prefix);
+    const maxAgeMs = known?.newest === newest ? BROADCASTS_MAX_AGE_MS : 0;
+    const { markers } = await this.#broadcasts.get(prefix, maxAgeMs, async (last) => {
       const isCurrent = last && last.newest === newest;
       const broadcasts = isCurrent
         ? last

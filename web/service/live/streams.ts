@@ -83,9 +83,9 @@ export class Streams {
     return (await this.#records.read("Stream", keys.stream(owner, id)))?.name;
   }
 
-  /** Returns the text of a record that changes with each new broadcast. */
-  readNewestBroadcast(owner: string, id: string): Promise<string | undefined> {
-    return this.#store.read(this.#bucket, keys.newest_broadcast(owner, id));
+  /** Returns the id of its job. */
+  async readNewestBroadcast(owner: string, id: string): Promise<string | undefined> {
+    return (await this.#records.read("NewestBroadcast", keys.newest_broadcast(owner, id)))?.job;
   }
 
   async create({ owner, grant }: Caller, options: StreamOptions): Promise<StreamWithKey> {
