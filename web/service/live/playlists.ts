@@ -133,7 +133,7 @@ export function buildLivePlaylist(name: string, window: Window, prefix = ""): st
   if (!match) return undefined;
   const kind = match[1] === undefined ? "audio" : "video";
   const rendition = Number(match[1] ?? 0);
-  // Whoever still plays a disposable rendition after the job must learn that it has ended.
+  // A player that still loads a disposable rendition after the job must learn that it has ended.
   const served = window.isOver ? [0, ...listPlayable(window)] : offered;
   if (kind === "audio" ? !findNewestAudio(window) : !served.includes(rendition)) return undefined;
 

@@ -127,7 +127,7 @@ test("a stream's link plays each broadcast by itself, and the archive if allowed
     await broadcast.close();
   }
 
-  // This broadcast's successor begins before the page has noticed its end.
+  // This broadcast's successor begins before the player has noticed its end.
   for (const title of ["Morning", "Noon"]) {
     const broadcast = await submitBroadcast(harness, title, "nora");
     await broadcast.plan();

@@ -354,7 +354,8 @@ impl Keeper {
         round: &mut Round,
     ) -> Result<bool, Error> {
         let Remainder { start, oldest } = survey.remainder(series);
-        let (Some(start), Some(part)) = (start.clone(), oldest.clone()) else { return Ok(false) };
+        let Some(start) = start.clone() else { return Ok(false) };
+        let Some(part) = oldest.clone() else { return Ok(false) };
         if !survey.is_over && part.end.part >= survey.end(series).part {
             return Ok(false);
         }
@@ -450,7 +451,7 @@ impl Survey {
 }
 
 impl Remainder {
-    /// Without a start it counts nothing, because too much would make other video give way.
+    /// Without a start it counts nothing, because too high a count would delete other video.
     fn count_bytes(&self, end: &ArchivePosition) -> u64 {
         let sum = |position: &ArchivePosition| position.bytes.iter().sum::<u64>();
         self.start.as_ref().map_or(0, |start| sum(end).saturating_sub(sum(start)))

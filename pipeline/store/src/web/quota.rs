@@ -144,7 +144,7 @@ impl JobBytes {
         let usage: ArchiveUsage =
             web.objects.read_intact(&web.bucket, &key).await?.unwrap_or_default();
 
-        // The owner may have deleted jobs, so a full quota is never judged by an old count.
+        // The owner may have deleted jobs, so an old count never makes a quota full.
         self.0.take_if(|(bytes, _)| find_level(&user, limits, *bytes + usage.bytes) == Level::Full);
         let level = find_level(&user, limits, self.measure(store, web, owner).await? + usage.bytes);
         let has_dropped = usage.dropped_unix_ms.is_some_and(|at| unix_ms() < at + DROPPING_MS);

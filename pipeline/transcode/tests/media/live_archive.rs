@@ -222,7 +222,8 @@ async fn parts_are_found_as_in_the_shared_cases() {
             Archive { store: &*fixture.runner.transcoder.store, job: &job, series: Series::Video };
         let locate = |part: u64| ArchivePosition { part, ..ArchivePosition::default() };
         for number in case["stored"].as_array().unwrap().iter().filter_map(Value::as_u64) {
-            let (start, end) = (locate(number), locate(number + 1));
+            let start = locate(number);
+            let end = locate(number + 1);
             let part = json!({"start": start, "end": end, "start_unix_ms": 0, "stem": ""});
             let key = archive.index_key(&format_part(number));
             archive.store.put(&key, part.to_string().into(), "").await.unwrap();

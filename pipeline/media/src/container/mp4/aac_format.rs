@@ -50,7 +50,7 @@ impl AacFormat {
         })
     }
 
-    /// Writes a frame without any sound, for which no encoder is needed.
+    /// Writes a frame of silence, for which no encoder is needed.
     pub fn write_silence(self) -> Vec<u8> {
         let layout = usize::from(self.channel_configuration).checked_sub(1);
         let elements = layout.and_then(|index| LAYOUTS.get(index)).copied().unwrap_or(&[PAIR]);
