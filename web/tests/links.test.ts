@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { keys } from "../service/storage/records.ts";
-import type { Link, LinkPage } from "../service/model/schema.ts";
+import type { Job, Link, LinkPage } from "../service/model/schema.ts";
 import { createApiClient, getSharedPath } from "./support/api-client.ts";
 import { submitVideo } from "./support/fake-pipeline.ts";
 import { hlsFixture, mp4Fixture } from "./support/fixtures.ts";
@@ -48,6 +48,41 @@ test("asking again returns the same link, with complete addresses", async () => 
   assert.equal(await isValid(link), false);
   assert.equal((await fetch(link.mp4_url!)).status, 404);
   assert.notEqual((await share()).player_url, link.player_url);
+});
+
+test("HEAD gets the status and the headers of GET, also for a file that S3 serves", async () => {
+  const cookie = await harness.createUser("hedy");
+  const fixtures = [hlsFixture(), mp4Fixture()];
+  const clip = await submitVideo(harness, "wedding.mov", Date.now(), "hedy", {
+    outputs: [...fixtures.flatMap(({ outputs }) => outputs), { kind: "poster", name: "p.jpg" }],
+    files: Object.assign({ "p.jpg": Buffer.from("jpeg") }, ...fixtures.map(({ files }) => files)),
+  });
+  await clip.plan();
+  await clip.finish();
+  const { request } = createApiClient(harness.url, cookie);
+  const link: Link = (await request("POST", `/api/jobs/${clip.id}/share`)).body;
+  const job: Job = (await request("GET", `/api/jobs/${clip.id}`)).body;
+
+  const describe = async (url: string, method: string) => {
+    const response = await fetch(url, { method, headers: { cookie } });
+    await response.arrayBuffer();
+    const names = ["content-type", "content-length", "content-disposition", "accept-ranges"];
+    const headers = [...names, "etag", "last-modified"].map((name) => response.headers.get(name));
+    return [response.status, ...headers];
+  };
+  const bases = [`/api/jobs/${clip.id}`, getSharedPath(link)].map((path) => harness.url + path);
+  const urls = bases.flatMap((base) => job.outputs.map(({ name }) => `${base}/files/${name}`));
+  for (const url of [...urls, `${link.mp4_url}?download`]) {
+    const expected = await describe(url, "GET");
+    assert.equal(expected[0], 200, url);
+    assert.deepEqual(await describe(url, "HEAD"), expected, url);
+  }
+  assert.equal((await describe(link.player_url, "HEAD"))[0], 200);
+
+  await harness.store.delete(buckets.results, [keys.output(clip.id, "p.jpg")]);
+  assert.equal((await describe(link.poster_url!, "HEAD"))[0], 404);
+  await request("DELETE", `/api/jobs/${clip.id}/share`);
+  assert.equal((await describe(link.mp4_url!, "HEAD"))[0], 404);
 });
 
 test("a link that has expired is not listed, and never works again", async () => {

@@ -11,7 +11,8 @@ import type { Job } from "../model/schema.ts";
 import { isArtifactName } from "../storage/artifact-names.ts";
 import { keys } from "../storage/records.ts";
 import type { Trace } from "../storage/records.ts";
-import type { Origin, Store } from "../storage/s3.ts";
+import { formatDisposition } from "../storage/s3.ts";
+import type { Origin, ResponseHeaders, Store } from "../storage/s3.ts";
 import { truncatePlaylist } from "./preview.ts";
 import { readTrace } from "./traces.ts";
 
@@ -54,8 +55,15 @@ export interface TextFile {
   contentType: string;
 }
 
-/** A signed S3 URL to redirect to, or the file itself. */
-export type FileResponse = string | TextFile;
+/** A file that the client gets from S3. */
+export interface StoredFile {
+  /** The signature covers the method, so S3 refuses HEAD for this URL. */
+  url: string;
+  /** Returns the headers with which S3 answers a GET of `url`. */
+  readHeaders: () => Promise<Record<string, string>>;
+}
+
+export type FileResponse = StoredFile | TextFile;
 
 /** The caller must already have checked that the user may see the job. */
 export class JobFiles {
@@ -87,7 +95,14 @@ export class JobFiles {
     const contentType = getContentType(name);
     if (isDownload) {
       const headers = { contentType, downloadAs: buildDownloadName(job.file, name) };
-      return this.#store.signGet(this.#bucket, key, headers, DOWNLOAD_URL_SECONDS, origin);
+      const url = await this.#store.signGet(
+        this.#bucket,
+        key,
+        headers,
+        DOWNLOAD_URL_SECONDS,
+        origin,
+      );
+      return { url, readHeaders: () => this.#readHeaders(key, headers) };
     }
     if (TEXT_FILE_NAME.test(name)) {
       // A manifest gets its captions only as the job is closed, although its hash changes earlier.
@@ -127,7 +142,7 @@ export class JobFiles {
     return { text, contentType: getContentType(name) };
   }
 
-  signArchived(key: string, name: string, origin: Origin): Promise<string> {
+  signArchived(key: string, name: string, origin: Origin): Promise<StoredFile> {
     return this.#sign(key, PLAYBACK_URL_SECONDS, origin, name);
   }
 
@@ -135,10 +150,28 @@ export class JobFiles {
     return readTrace(this.#store, this.#bucket, job.job);
   }
 
-  #sign(key: string, seconds: number, origin: Origin, name = key): Promise<string> {
+  async #sign(key: string, seconds: number, origin: Origin, name = key): Promise<StoredFile> {
     const headers = { contentType: getContentType(name) };
     const sign = () => this.#store.signGet(this.#bucket, key, headers, seconds, origin);
-    return this.#signedUrls.get(`${origin} ${seconds} ${key}`, SIGNATURE_MAX_AGE_MS, sign);
+    const url = await this.#signedUrls.get(
+      `${origin} ${seconds} ${key}`,
+      SIGNATURE_MAX_AGE_MS,
+      sign,
+    );
+    return { url, readHeaders: () => this.#readHeaders(key, headers) };
+  }
+
+  async #readHeaders(key: string, headers: ResponseHeaders): Promise<Record<string, string>> {
+    const head = await this.#store.head(this.#bucket, key);
+    if (!head) throw new ApiError(404, "file-unknown", "This video has no such file.");
+    return {
+      "accept-ranges": "bytes",
+      "content-disposition": formatDisposition(headers),
+      "content-length": String(head.bytes),
+      "content-type": headers.contentType,
+      etag: `"${head.etag}"`,
+      "last-modified": new Date(head.modifiedUnixMs).toUTCString(),
+    };
   }
 
   /** A key needs a `version`, because a video that is uploaded again can reuse its keys. */

@@ -10,7 +10,7 @@ import { ApiError } from "../common/api-error.ts";
 import { log } from "../common/log.ts";
 import { limitOpenRequests, limitPipelining, limitRequestRate } from "../common/open-requests.ts";
 import { getOrigin, identifyClient, isSecure } from "../common/proxies.ts";
-import type { TextFile } from "../content/job-files.ts";
+import type { FileResponse, TextFile } from "../content/job-files.ts";
 import { MAX_IMAGE_BYTES } from "../model/edits.ts";
 import { Empty } from "../model/schema.ts";
 import type { ErrorBody } from "../model/schema.ts";
@@ -196,8 +196,15 @@ async function handleRoute(
   if (route.response !== "file") {
     return sendText(context, { text: JSON.stringify(result), contentType: "application/json" });
   }
-  if (typeof result === "string") return context.redirect(result, 303);
-  return sendText(context, result as TextFile);
+  return sendFile(context, result as FileResponse);
+}
+
+async function sendFile(context: Context, file: FileResponse): Promise<Response> {
+  if ("text" in file) return sendText(context, file);
+  if (context.req.method === "GET") return context.redirect(file.url, 303);
+
+  // A redirect to a URL that is signed for HEAD would fail the clients that then GET that URL.
+  return context.body(null, 200, await file.readHeaders());
 }
 
 /** A repeated request may have the keys of its metadata in another order. */

@@ -489,16 +489,18 @@ export class Store {
     expiresInS: number,
     origin: Origin,
   ): Promise<string> {
-    const disposition =
-      headers.downloadAs === undefined ? "inline" : formatAttachmentHeader(headers.downloadAs);
     const command = new GetObjectCommand({
       Bucket: bucket,
       Key: key,
       ResponseContentType: headers.contentType,
-      ResponseContentDisposition: disposition,
+      ResponseContentDisposition: formatDisposition(headers),
     });
     return getSignedUrl(this.#getSigningClient(origin), command, { expiresIn: expiresInS });
   }
+}
+
+export function formatDisposition({ downloadAs }: ResponseHeaders): string {
+  return downloadAs === undefined ? "inline" : formatAttachmentHeader(downloadAs);
 }
 
 /** Sends an ASCII name for old clients beside the real one, as RFC 6266 describes. */
