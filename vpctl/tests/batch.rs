@@ -103,6 +103,8 @@ async fn a_cancelled_batch_is_resumed_with_its_failures_last() {
     let library = Library::create().await;
     let batch = library.start("web").await;
     library.batch(&["start", SOURCE, "--to", "s3://site", "--yes"], 1, &["still delivers"]);
+    library.batch(&["prune", "s3://site/video/b.mp4"], 1, &["still delivers"]);
+    assert_eq!(library.batch(&["prune", "s3://site/other"], 0, &[])["keys"], json!([]));
     library.batch(&["cancel", &batch.id[..4]], 0, &[]);
     assert_eq!(library.batch(&["list"], 0, &[])[0]["state"], "cancelling");
 

@@ -22,12 +22,16 @@ use vp_jobs::records::{Output, Submitted};
 use vp_jobs::tasks::{Outcome, Request, Task, TaskState};
 use vp_jobs::{Plan, Recipe, keys, recipe};
 use vp_media::model::warning::WarningCode;
+use vp_media::package::references::strip_hash;
 use vp_testkit::program::Program;
 use vp_testkit::s3::{self, KEY};
 use vp_transcode::ffprobe::LocalFfprobe;
 use vp_transcode::planning::Settings;
-use vp_transcode::store::Destinations;
+use vp_transcode::store::{Delivery, Destinations};
 use vp_transcode::{Failure, Transcoder};
+
+#[path = "delivery/replacing.rs"]
+mod replacing;
 
 const NAME: &str = "a b/ä+%41 #?.mkv";
 const SOURCE_GONE: &str = "deleted or replaced";
@@ -180,14 +184,14 @@ impl Destinations for Spy {
 
     async fn deliver(
         &self,
-        output: &Output,
+        file: &Delivery,
         directory: &Location,
         old_etag: Option<&str>,
     ) -> Result<(), Failure> {
         self.is_writing.notify_one();
         drop(self.barrier.read().await);
-        self.real.deliver(output, directory, old_etag).await?;
-        self.written.lock().unwrap().push(output.name.clone());
+        self.real.deliver(file, directory, old_etag).await?;
+        self.written.lock().unwrap().push(file.output.name.clone());
         Ok(())
     }
 }
@@ -224,21 +228,26 @@ async fn each_file_is_delivered_once_and_playlists_come_last() {
     }
 
     let written = spy.written.lock().unwrap().clone();
-    assert!(written[..6].is_sorted_by_key(|name| name.ends_with(".m3u8")), "{written:?}");
+    assert!(written[..4].iter().all(|name| strip_hash(name).is_some()), "{written:?}");
     let mut manifests = written[6..].to_vec();
     manifests.sort();
     assert_eq!(manifests, ["hls.m3u8", "hls.mpd"]);
     assert_eq!(library.list_delivered().await.len(), written.len());
     assert_eq!(library.client.list("results", "results/").await.unwrap(), []);
 
-    for (name, content_type) in [
-        ("hls.m3u8", "application/vnd.apple.mpegurl"),
-        ("hls.mpd", "application/dash+xml"),
-        ("hls-90p.m4s", "video/mp4"),
-        ("poster.jpg", "image/jpeg"),
+    let immutable = "max-age=31536000, immutable";
+    for (plain_name, content_type, cache_control) in [
+        ("hls.m3u8", "application/vnd.apple.mpegurl", "no-cache"),
+        ("hls.mpd", "application/dash+xml", "no-cache"),
+        ("poster.jpg", "image/jpeg", "no-cache"),
+        ("hls-90p.m3u8", "application/vnd.apple.mpegurl", immutable),
+        ("hls-90p.m4s", "video/mp4", immutable),
     ] {
+        let hashed = written.iter().find(|name| strip_hash(name).as_deref() == Some(plain_name));
+        let name = hashed.map_or(plain_name, String::as_str);
+        assert_eq!(hashed.is_some(), cache_control == immutable, "{name}");
         assert_eq!(library.fetch_header(name, "content-type").await, content_type);
-        assert_eq!(library.fetch_header(name, "cache-control").await, "no-cache");
+        assert_eq!(library.fetch_header(name, "cache-control").await, cache_control);
     }
 }
 
@@ -435,13 +444,14 @@ async fn a_large_file_is_copied_conditionally_and_leaves_no_parts_behind() {
     client.write_once("results", "staged/video.mp4.upload-id", &upload_id).await.unwrap();
 
     let destinations = transcoder.destinations.as_ref().unwrap();
+    let file = Delivery { output: output.clone(), text: None, is_immutable: false };
     for outdated_etag in [None, Some("outdated")] {
-        let result = destinations.deliver(&output, &directory, outdated_etag).await;
+        let result = destinations.deliver(&file, &directory, outdated_etag).await;
         assert!(matches!(result, Err(Failure::Interrupted(_))), "{result:?}");
         assert!(!destinations.is_delivered(&output, &directory).await);
     }
 
-    destinations.deliver(&output, &directory, Some(&etag)).await.unwrap();
+    destinations.deliver(&file, &directory, Some(&etag)).await.unwrap();
     assert!(destinations.is_delivered(&output, &directory).await);
     assert!(client.get("site", &key).await.unwrap().0 == content);
     assert!(client.abort_uploads("site", "", u64::MAX).await.unwrap().is_empty());

@@ -92,6 +92,17 @@ pub trait Store: Debug + Send + Sync {
     fn find_local_upload(&self, upload: &Upload) -> Option<PathBuf>;
 }
 
+/// An output as a destination gets it.
+#[derive(Clone, Debug)]
+pub struct Delivery {
+    /// It has the name, the size and the hash of the delivered file.
+    pub output: Output,
+    /// This takes the place of the stored content, because it may refer to renamed files.
+    pub text: Option<String>,
+    /// The name has a hash of the content, so caches may keep the file for ever.
+    pub is_immutable: bool,
+}
+
 /// The operator's own buckets, to which batches deliver their outputs.
 #[async_trait]
 pub trait Destinations: Debug + Send + Sync {
@@ -105,7 +116,7 @@ pub trait Destinations: Debug + Send + Sync {
     /// still has `old_etag`, or is still missing if that is `None`.
     async fn deliver(
         &self,
-        output: &Output,
+        file: &Delivery,
         directory: &Location,
         old_etag: Option<&str>,
     ) -> Result<(), Failure>;

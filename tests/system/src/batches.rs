@@ -140,9 +140,14 @@ fn ensure_delivered(region: &Region, sources: &[&str]) -> anyhow::Result<()> {
     let expected: BTreeSet<_> = sources.iter().flat_map(list_keys).collect();
 
     let files = region.block_on(region.store().list("site", "library/"))?;
-    let delivered: BTreeSet<_> = files.into_iter().map(|file| file.key).collect();
+    let delivered: BTreeSet<_> = files.into_iter().map(|file| remove_hash(&file.key)).collect();
     ensure!(delivered == expected, "{delivered:#?}");
     Ok(())
+}
+
+fn remove_hash(key: &str) -> String {
+    let is_hash = |part: &str| part.len() == 16 && u64::from_str_radix(part, 16).is_ok();
+    key.split('.').filter(|part| !is_hash(part)).collect::<Vec<_>>().join(".")
 }
 
 fn wait_until_no_copy_is_left(region: &Region, batch: &str) -> anyhow::Result<()> {

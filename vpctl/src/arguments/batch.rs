@@ -1,5 +1,7 @@
 //! The options of `batch`.
 
+use std::time::Duration;
+
 use clap::{Args, Subcommand};
 use glob::Pattern;
 use vp_jobs::location::Location;
@@ -41,6 +43,18 @@ pub enum BatchCommand {
         /// Do not ask for confirmation
         #[arg(short, long)]
         yes: bool,
+    },
+    /// Delete delivered media that no manifest refers to any more
+    Prune {
+        /// Where the results are, as s3://BUCKET/PREFIX/
+        destination: Location,
+        /// Spare the videos that were replaced this recently, because people may still watch them
+        #[arg(long, value_name = "DURATION", default_value = "1d")]
+        #[arg(value_parser = humantime::parse_duration)]
+        older_than: Duration,
+        /// Only list what would be deleted
+        #[arg(long)]
+        dry_run: bool,
     },
 }
 

@@ -7,7 +7,7 @@
 //! When all tasks are done, [`assemble`] joins their reports into `tracks`, and lays out each
 //! output [`mod@file`] with the help of `progressive`, [`hls`], `dash` and `text`. Before that,
 //! [`padding`] fills the gaps of HLS renditions. [`stills`] chooses the poster, and [`captions`]
-//! prepares the input and the output of speech-to-text.
+//! prepares the input and the output of speech-to-text. [`references`] serves deliveries.
 
 pub mod archive;
 mod ass;
@@ -24,6 +24,7 @@ pub mod live;
 pub mod padding;
 pub mod presentation;
 mod progressive;
+pub mod references;
 pub mod report;
 mod segments;
 pub mod stills;

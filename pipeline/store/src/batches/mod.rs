@@ -5,6 +5,7 @@
 mod estimate;
 mod filter;
 mod outcomes;
+mod pruning;
 mod records;
 mod report;
 mod retrieval;
@@ -17,6 +18,7 @@ mod storage;
 pub use estimate::{Estimate, Sample, SampleFailure, Workers};
 pub use filter::Filter;
 pub use outcomes::SourceState;
+pub use pruning::{Pruned, prune};
 pub use records::*;
 pub use report::{ReportLine, read_report};
 pub use selection::{Selection, advise_on_damage};

@@ -69,6 +69,16 @@ impl Draft {
     }
 }
 
+/// Fails while a batch delivers to this directory, or to one above or below it.
+pub(super) async fn require_no_delivery(store: &Store, directory: &Location) -> Result<(), Error> {
+    let Listing { records, damaged } = storage::list(store).await?;
+    require_damaged_ended(store, &damaged).await?;
+    for batch in records.iter().filter(|batch| batch.destination.overlaps(directory)) {
+        require_ended(store, batch, |_| ()).await?;
+    }
+    Ok(())
+}
+
 fn explain_conflict() -> Error {
     let problem = "another batch that uses these directories was started meanwhile";
     Error::refused(problem, "try again when `vpctl batch list` shows that it has ended")

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use vp_aws::s3::ObjectStore;
 use vp_transcode::Transcoder;
 
+pub(crate) use self::s3_destinations::SHA256_METADATA;
 use self::s3_store::S3Store;
 pub use self::s3_store::classify;
 

@@ -8,15 +8,17 @@ use vp_aws::s3::{StoreError, replace::Replacement};
 use vp_jobs::location::Location;
 use vp_jobs::records::Output;
 use vp_transcode::Failure;
-use vp_transcode::store::Destinations;
+use vp_transcode::store::{Delivery, Destinations};
 
 use super::s3_store::{S3Store, classify_external};
 
 /// The entry in a delivered file's metadata that holds [`Output::sha256`].
-const SHA256_METADATA: &str = "vp-sha256";
-/// A later batch can replace any file under the same name, and a cached playlist would then point
-/// at the wrong bytes. With this, caches keep a file but ask whether it has changed.
-const CACHE_CONTROL: &str = "no-cache";
+pub(crate) const SHA256_METADATA: &str = "vp-sha256";
+/// A later delivery can replace a file that keeps its name. With this, caches keep the file but ask
+/// whether it has changed.
+const REVALIDATED: &str = "no-cache";
+/// This is a year, with the extension of RFC 8246.
+const IMMUTABLE: &str = "max-age=31536000, immutable";
 const CONCURRENT_PARTS: usize = 8;
 
 #[async_trait]
@@ -38,21 +40,23 @@ impl Destinations for S3Store {
 
     async fn deliver(
         &self,
-        output: &Output,
+        file: &Delivery,
         directory: &Location,
         old_etag: Option<&str>,
     ) -> Result<(), Failure> {
+        let Delivery { output, text, is_immutable } = file;
         let target = Replacement {
             bucket: &directory.bucket,
             key: &directory.key(&output.name),
             old_etag,
             content_type: &output.content_type,
-            cache_control: CACHE_CONTROL,
+            cache_control: if *is_immutable { IMMUTABLE } else { REVALIDATED },
             metadata: [(SHA256_METADATA.to_owned(), output.sha256.clone())].into(),
         };
-        let result = match output.part_bytes {
-            Some(part_bytes) => self.copy_large_file(output, &target, part_bytes).await,
-            None => self.copy_small_file(output, &target).await,
+        let result = match (text, output.part_bytes) {
+            (Some(text), _) => self.client.replace(&target, text.clone().into()).await,
+            (None, Some(part_bytes)) => self.copy_large_file(output, &target, part_bytes).await,
+            (None, None) => self.copy_small_file(output, &target).await,
         };
         result.map_err(classify_external)
     }

@@ -2,17 +2,26 @@
 //!
 //! Such a job *stages* its outputs among its intermediate files, so nothing reaches the destination
 //! before all are complete, and no second copy stays. The task that finishes the job also delivers.
+//!
+//! A file that only other files refer to gets a hash into its name, so a new version of the video
+//! is written beside the old one, whose viewers go on undisturbed (`docs/using/cdn.md`).
 
-use futures::{StreamExt, stream};
-use vp_jobs::keys;
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::{StreamExt, TryStreamExt, stream};
 use vp_jobs::location::Location;
 use vp_jobs::records::Output;
 use vp_jobs::tasks::{Finished, Outcome, Task};
+use vp_jobs::{hash, keys};
 use vp_media::model::task::Work;
 use vp_media::model::warning::{Warning, WarningCode};
+use vp_media::package::references::{
+    add_hash, can_refer, find_references, replace_references, strip_hash,
+};
 
 use super::attempt::Attempt;
 use crate::failure::Failure;
+use crate::store::{CONCURRENT_REQUESTS, Delivery};
 use crate::upload::UploadReader;
 
 /// This report lists the outputs that wait for the captions.
@@ -24,14 +33,13 @@ const CONCURRENT_FILES: usize = 4;
 /// The warning about leftover files names this many of them.
 const MAX_LEFTOVER_NAMES: usize = 10;
 
-/// Files are delivered in this order, so that none refers to one that is still missing.
+/// Files are delivered in this order, so that no viewer is led to one that is still missing.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
-    Media,
-    /// The WebVTT file of thumbnails refers to images.
-    WebVtt,
-    MediaPlaylists,
-    /// These are the master playlists of HLS and the manifests of DASH.
+    /// Nobody knows the names of these files yet.
+    Immutable,
+    Standalone,
+    /// These are the master playlists of HLS, the manifests of DASH and the WebVTT of thumbnails.
     Manifests,
 }
 
@@ -100,12 +108,14 @@ async fn deliver(
     let old_etags = destinations.list_etags(directory).await?;
     let leftovers = find_leftovers(old_etags.keys(), directory, outputs);
     let find_old_etag =
-        |output: &Output| old_etags.get(&directory.key(&output.name)).map(String::as_str);
+        |file: &Delivery| old_etags.get(&directory.key(&file.output.name)).map(String::as_str);
 
     let mut pending = Vec::new();
-    for output in outputs {
-        if find_old_etag(output).is_none() || !destinations.is_delivered(output, directory).await {
-            pending.push(output);
+    for file in prepare_files(attempt, outputs).await? {
+        let is_delivered = find_old_etag(&file).is_some()
+            && (file.is_immutable || destinations.is_delivered(&file.output, directory).await);
+        if !is_delivered {
+            pending.push(file);
         }
     }
     if pending.is_empty() {
@@ -113,11 +123,10 @@ async fn deliver(
     }
     ensure_current(attempt).await?;
 
-    let phase_of = |output: &&Output| choose_phase(attempt, &output.name);
-    pending.sort_by_key(phase_of);
-    for files in pending.chunk_by(|left, right| phase_of(left) == phase_of(right)) {
+    pending.sort_by_cached_key(choose_phase);
+    for files in pending.chunk_by(|left, right| choose_phase(left) == choose_phase(right)) {
         let copies = stream::iter(files)
-            .map(|output| destinations.deliver(output, directory, find_old_etag(output)));
+            .map(|file| destinations.deliver(file, directory, find_old_etag(file)));
         // The others go on after a failure, because a dropped copy would leave its parts behind.
         let results: Vec<_> = copies.buffer_unordered(CONCURRENT_FILES).collect().await;
         results.into_iter().collect::<Result<(), _>>()?;
@@ -125,6 +134,59 @@ async fn deliver(
     Ok(leftovers)
 }
 
+/// Reads the outputs that can refer to others, and gives all files their final names.
+async fn prepare_files(
+    attempt: &Attempt<'_>,
+    outputs: &[Output],
+) -> Result<Vec<Delivery>, Failure> {
+    let reads = stream::iter(outputs).map(async |output| {
+        let mut file = Delivery { output: output.clone(), text: None, is_immutable: false };
+        if can_refer(&output.name) {
+            let body = attempt.store.require(&output.key).await?;
+            file.text = Some(String::from_utf8_lossy(&body).into_owned());
+        }
+        Ok::<_, Failure>(file)
+    });
+    let mut files: Vec<Delivery> = reads.buffered(CONCURRENT_REQUESTS).try_collect().await?;
+
+    let referenced: BTreeSet<String> =
+        files.iter().flat_map(list_references).map(str::to_owned).collect();
+    for file in &mut files {
+        let name = &file.output.name;
+        let is_in_recipe = attempt.plan.outputs.iter().any(|output| output.name == *name);
+        file.is_immutable = referenced.contains(name) && !is_in_recipe;
+    }
+    rename(&mut files);
+    Ok(files)
+}
+
+/// Puts hashes into the names of the immutable files, and into the references to them.
+fn rename(files: &mut [Delivery]) {
+    // The hash of a media playlist covers the new names of its media, and a master playlist needs
+    // the new names of both.
+    files.sort_by_cached_key(|file| (!file.is_immutable, !list_references(file).is_empty()));
+
+    let mut new_names: BTreeMap<String, String> = BTreeMap::new();
+    for Delivery { output, text, is_immutable } in files {
+        if let Some(text) = text {
+            let find_new_name = |name: &str| new_names.get(name).map(String::as_str);
+            *text = replace_references(&output.name, text, find_new_name);
+            output.bytes = text.len() as u64;
+            output.sha256 = hash::digest(text.as_bytes());
+        }
+        if *is_immutable {
+            let new_name = add_hash(&output.name, &output.sha256);
+            new_names.insert(output.name.clone(), new_name.clone());
+            output.name = new_name;
+        }
+    }
+}
+
+fn list_references(file: &Delivery) -> Vec<&str> {
+    find_references(&file.output.name, file.text.as_deref().unwrap_or_default())
+}
+
+/// Files with a hash do not count, because they cannot be outdated, and `batch prune` deletes them.
 fn find_leftovers<'a>(
     keys: impl Iterator<Item = &'a String>,
     directory: &Location,
@@ -133,6 +195,7 @@ fn find_leftovers<'a>(
     keys.filter_map(|key| key.strip_prefix(&directory.prefix))
         // S3 allows both `a` and `a/b` as sources, so a subdirectory belongs to another video.
         .filter(|name| !name.is_empty() && !name.contains('/'))
+        .filter(|name| strip_hash(name).is_none())
         .filter(|name| outputs.iter().all(|output| output.name != *name))
         .map(str::to_owned)
         .collect()
@@ -158,13 +221,12 @@ async fn ensure_current(attempt: &Attempt<'_>) -> Result<(), Failure> {
     Ok(())
 }
 
-fn choose_phase(attempt: &Attempt<'_>, file_name: &str) -> Phase {
-    let is_named_in_recipe = attempt.plan.outputs.iter().any(|output| output.name == file_name);
-    match file_name.rsplit('.').next() {
-        Some("m3u8") if is_named_in_recipe => Phase::Manifests,
-        Some("mpd") => Phase::Manifests,
-        Some("m3u8") => Phase::MediaPlaylists,
-        Some("vtt") => Phase::WebVtt,
-        _ => Phase::Media,
+fn choose_phase(file: &Delivery) -> Phase {
+    if file.is_immutable {
+        Phase::Immutable
+    } else if list_references(file).is_empty() {
+        Phase::Standalone
+    } else {
+        Phase::Manifests
     }
 }

@@ -1,6 +1,7 @@
 //! `batch` starts, shows and ends batches. A batch goes on when `vpctl` ends.
 
 mod estimate;
+mod prune;
 mod render;
 mod report;
 
@@ -32,6 +33,9 @@ pub async fn run(store: &Store, screen: &Screen, command: BatchCommand) -> Exit 
         }
         BatchCommand::Cancel { batch } => {
             cancel(store, screen, &batches::find_id(store, &batch).await?).await
+        }
+        BatchCommand::Prune { destination, older_than, dry_run } => {
+            prune::run(store, screen, &destination, older_than, dry_run).await
         }
         BatchCommand::Delete { batch, yes } => {
             let id = batches::find_id(store, &batch).await?;
