@@ -144,7 +144,10 @@ test("a copy in parts keeps the content type", async (t) => {
   // S3 is replaced by its response to HEAD, because copying 6 GB would take long.
   const head = { ContentLength: 6e9, ContentType: "video/mp4" };
   const send = t.mock.method(S3Client.prototype, "send", async () => head);
-  await harness.store.copy(buckets.uploads, "large", "copy");
+  await harness.store.copy(
+    { bucket: buckets.uploads, key: "large" },
+    { bucket: buckets.uploads, key: "copy" },
+  );
 
   const commands = send.mock.calls.map((call): unknown => call.arguments[0]);
   const creation = commands.find((command) => command instanceof CreateMultipartUploadCommand);

@@ -26,6 +26,8 @@ pub async fn merge_into_recipe(
         png = Some(fetch_watermark(store, submitted.input.owner(), &watermark.image).await?);
     }
     recipe.edits = job_edits.or(recipe.edits.clone());
+    // The poster of one may lie outside the trim of the other.
+    recipe.edits.check().map_err(refuse)?;
 
     let Some(png) = png else { return Ok(None) };
     let png = check_image(&png).map_err(refuse)?;

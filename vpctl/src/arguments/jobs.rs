@@ -71,6 +71,23 @@ pub struct JobsListArguments {
     pub until: Option<Duration>,
 }
 
+#[derive(Debug, Args)]
+pub struct RetryArguments {
+    /// Job id (or an unambiguous prefix)
+    pub job: String,
+    /// Which outputs to make [default: those of the job]
+    #[arg(short, long, value_name = "NAME")]
+    pub recipe: Option<String>,
+    /// Drop the job's edits; otherwise those stay that you do not replace
+    #[arg(long)]
+    pub clear_edits: bool,
+    /// Wait for the results
+    #[arg(short, long)]
+    pub wait: bool,
+    #[command(flatten)]
+    pub edits: EditArguments,
+}
+
 #[derive(Debug, Subcommand)]
 pub enum JobsCommand {
     /// List the newest jobs and older unfinished ones, or the newest that match
@@ -113,12 +130,6 @@ pub enum JobsCommand {
         #[arg(short, long)]
         yes: bool,
     },
-    /// Submit a finished job's video again, as a new job
-    Retry {
-        /// Job id (or an unambiguous prefix)
-        job: String,
-        /// Wait for the results
-        #[arg(short, long)]
-        wait: bool,
-    },
+    /// Make a new job from a finished one's original, also with another recipe or edits
+    Retry(RetryArguments),
 }

@@ -33,7 +33,9 @@ pub use self::cluster::{
 pub use self::dev::DevCommand;
 pub use self::functions::{FunctionsArguments, FunctionsCommand};
 pub use self::groups::{GROUPS, NODE_GROUPS, ResizeArguments, ScaleArguments};
-pub use self::jobs::{JobsCommand, JobsListArguments, RowsArguments, SubmitArguments};
+pub use self::jobs::{
+    JobsCommand, JobsListArguments, RetryArguments, RowsArguments, SubmitArguments,
+};
 pub use self::logs::{AuditArguments, BundleArguments, LogsArguments};
 pub use self::recipes::{RecipesArguments, RecipesCommand};
 pub use self::streams::{

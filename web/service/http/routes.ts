@@ -2,8 +2,10 @@
 
 import { z } from "zod";
 import { hideInstances, Trace } from "../content/traces.ts";
+import { encodeEdits } from "../jobs/job.ts";
 import { describeRecipe, findRecipe } from "../jobs/recipes.ts";
 import { JobsQuery } from "../jobs/search.ts";
+import { mergeEdits } from "../model/edits.ts";
 import {
   Cluster,
   ClusterHistory,
@@ -19,6 +21,7 @@ import {
   PartRequest,
   PartUrl,
   Recipe,
+  Retry,
   RowsPage,
   Upload,
   UploadedParts,
@@ -266,7 +269,7 @@ function defineJobRoutes({
           metadata,
           recipe: recipe.name,
           recipe_version: recipe.version,
-          edits: Object.keys(edits).length ? JSON.stringify(edits) : undefined,
+          edits: encodeEdits(edits),
         };
         return { job: await imports.submit(owner, wanted, requestDigest) };
       },
@@ -293,10 +296,22 @@ function defineJobRoutes({
         id: "retryJob",
         method: "POST",
         path: `${JOB}/retry`,
-        summary: "Processes the same input again, as a new job, or resumes a job that is `held`.",
+        summary:
+          "Makes a new job from the same original, also with another recipe or edits, " +
+          "or resumes a job that is `held`.",
+        body: Retry,
         response: JobReference,
       },
-      async ({ owner, parameter }) => ({ job: await actions.retry(owner, parameter("job")) }),
+      async ({ owner, parameter, body }) => {
+        const job = await actions.getOwned(owner, parameter("job"));
+        const recipe =
+          body.recipe === undefined ? undefined : findRecipe(await recipes(), body.recipe);
+        const kept = body.clear_edits ? {} : job.edits;
+        const edits =
+          body.edits || body.clear_edits ? mergeEdits(body.edits ?? {}, kept) : undefined;
+        if (recipe || edits) await watermarks.validateEdits(owner, edits ?? kept);
+        return { job: await actions.retry(owner, job.job, { recipe, edits }) };
+      },
     ),
     defineRoute(
       {

@@ -6,7 +6,7 @@ import { Shares, toShareTarget } from "../access/shares.ts";
 import { ApiError } from "../common/api-error.ts";
 import { waitBriefly } from "../common/concurrency.ts";
 import { isFinished } from "../model/job-state.ts";
-import type { Job } from "../model/schema.ts";
+import type { Edits, Job } from "../model/schema.ts";
 import {
   computeBroadcastJobId,
   isJobId,
@@ -21,10 +21,19 @@ import {
   listMarkerKeys,
   outputSizePrefix,
 } from "../storage/markers.ts";
-import { keys, RETRY_PREFIX } from "../storage/records.ts";
-import type { Broadcast, CancelRequest, Interval, Submitted, Upload } from "../storage/records.ts";
+import { DEFAULT_RECIPE, keys, RETRY_PREFIX } from "../storage/records.ts";
+import type {
+  Broadcast,
+  CancelRequest,
+  CatalogEntry,
+  Interval,
+  Submitted,
+  Upload,
+} from "../storage/records.ts";
 import type { Store } from "../storage/s3.ts";
 import type { Imports } from "./imports.ts";
+import { applySettings, encodeEdits } from "./job.ts";
+import type { Settings } from "./job.ts";
 import { OPEN_MAX_AGE_MS } from "./job-index.ts";
 import type { JobIndex } from "./job-index.ts";
 import type { Quota } from "./quota.ts";
@@ -33,6 +42,16 @@ import { Retries } from "./retries.ts";
 /** The outputs of a job that is done never change, and neither do the playlists of a preview. */
 export const IMMUTABLE_MAX_AGE_MS = 60_000;
 const DELETIONS = keys.deletion("");
+/** `MP4` in pipeline/media/src/live/broadcast.rs. Further recordings have a number. */
+const RECORDING = "recording.mp4";
+const SOURCE_GONE = "The original file no longer exists on the server. Upload it again.";
+
+/** What a retry has instead of the settings of the job that it repeats. */
+export interface Changes {
+  recipe?: CatalogEntry | undefined;
+  /** These are all of its edits. */
+  edits?: Edits | undefined;
+}
 
 type Export = Omit<Broadcast, "started_unix_ms"> &
   Pick<Submitted, "recipe" | "recipe_version"> & { export: Interval };
@@ -122,10 +141,13 @@ export class JobActions {
     this.#index.invalidate([keys.cancel(id)]);
   }
 
-  /** Resumes a job that is held, or starts a new one with the same source, unless one is open. */
-  async retry(owner: string, id: string): Promise<string> {
+  /**
+   * Resumes a job that is held, or starts a new one with the same source, unless one with these
+   * changes is open. pipeline/store/src/jobs/retry.rs has the same rules.
+   */
+  async retry(owner: string, id: string, changes: Changes = {}): Promise<string> {
     const job = await this.getOwned(owner, id);
-    if (job.reason_code === "held") {
+    if (job.reason_code === "held" && !hasChanges(changes)) {
       await this.#store.put(this.#buckets.results, keys.retry(id), "{}");
       return id;
     }
@@ -137,37 +159,66 @@ export class JobActions {
       );
     }
 
-    return this.#retries.ensure(id, (request) => this.#resubmit(job, request));
+    return this.#retries.ensure(id, changes, (request) => this.#resubmit(job, changes, request));
   }
 
-  async #resubmit(job: Job, request: string): Promise<string> {
+  async #resubmit(job: Job, changes: Changes, request: string): Promise<string> {
     const { job: id, owner } = job;
     const submitted = this.#index.cachedSubmission(id);
-    if (submitted && isImport(submitted)) {
-      const { recipe, recipe_version, edits, metadata } = submitted;
+    if (!submitted) throw new ApiError(410, "source-gone", SOURCE_GONE);
+    const settings = applyChanges(submitted, changes);
+
+    if (isImport(submitted)) {
       const source = formatUrl({ bucket: submitted.source.bucket, prefix: submitted.source.key });
       const destination = job.destination ?? undefined;
-      const wanted = { recipe, recipe_version, edits, metadata, source, destination };
+      const wanted = { ...settings, metadata: submitted.metadata, source, destination };
       return this.#imports.submit(owner, wanted, request);
     }
-    if (submitted && isFromStream(submitted) && submitted.export) {
+    if (isFromStream(submitted) && submitted.export && !hasChanges(changes)) {
       const { stream, title, recipe, recipe_version, export: interval } = submitted;
       const bytes = job.outputs.reduce((sum, output) => sum + output.bytes, 0);
       return this.export({ owner, stream, title, recipe, recipe_version, export: interval }, bytes);
     }
+    if (isFromStream(submitted)) {
+      // The stream's recipe has shaped the recording already.
+      const base = { recipe: DEFAULT_RECIPE };
+      return this.#submitCopy(job, this.#findRecording(job), applyChanges(base, changes), request);
+    }
 
-    const problem = "The original file no longer exists on the server. Upload it again.";
     const original = await this.#findOriginal(id);
-    if (!original) throw new ApiError(410, "source-gone", problem);
+    if (!original) throw new ApiError(410, "source-gone", SOURCE_GONE);
+    return this.#submitCopy(job, { ...original, bucket: this.#buckets.uploads }, settings, request);
+  }
 
+  /** The recording has the packets that were sent, so it takes the place of an original. */
+  #findRecording({ job, outputs }: Job): Omit<Upload, "etag"> {
+    const [recording, ...others] = outputs.filter(({ name }) => name.startsWith("recording"));
+    if (recording?.name === RECORDING && !others.length) {
+      const key = keys.output(job, RECORDING);
+      return { bucket: this.#buckets.results, key, size: recording.bytes };
+    }
+    const problem = "This video comes from a stream, and has no single recording.";
+    throw new ApiError(410, "source-gone", `${problem} Export one, without a recipe.`);
+  }
+
+  /** The new job has a copy of the original, so each job can be deleted without the other. */
+  #submitCopy(
+    job: Job,
+    original: Omit<Upload, "etag">,
+    settings: Settings,
+    request: string,
+  ): Promise<string> {
     const name = sanitizeFileName(path.posix.basename(original.key));
-    const key = `${owner}/${RETRY_PREFIX}${request}/${name}`;
-    return this.#quota.whileReserved(owner, key, original.size, async () => {
-      const { uploads } = this.#buckets;
-      const isCopied = await this.#store.head(uploads, key);
-      if (!isCopied) await this.#store.copy(uploads, original.key, key);
+    const key = `${job.owner}/${RETRY_PREFIX}${request}/${name}`;
+    const copy = { bucket: this.#buckets.uploads, key };
+    const change = (metadata: Record<string, string>) =>
+      applySettings(metadata, job.file, settings);
+
+    return this.#quota.whileReserved(job.owner, key, original.size, async () => {
+      const isCopied = await this.#store.head(copy.bucket, key);
+      if (!isCopied) await this.#store.copy(original, copy, change);
       const newId = await this.#index.register(key);
-      if (!newId) throw new ApiError(410, "source-gone", problem);
+      if (!newId) throw new ApiError(410, "source-gone", SOURCE_GONE);
       return newId;
     });
   }
@@ -263,4 +314,16 @@ export class JobActions {
     await this.#store.deleteAll(this.#buckets.results, keys.watermark(owner, ""));
     await this.#store.delete(this.#buckets.cluster, [keys.search_index(owner)]);
   }
+}
+
+function hasChanges({ recipe, edits }: Changes): boolean {
+  return recipe !== undefined || edits !== undefined;
+}
+
+function applyChanges(old: Settings, { recipe, edits }: Changes): Settings {
+  return {
+    recipe: recipe?.name ?? old.recipe,
+    recipe_version: recipe?.version ?? old.recipe_version,
+    edits: edits ? encodeEdits(edits) : old.edits,
+  };
 }

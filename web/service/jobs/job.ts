@@ -159,12 +159,33 @@ export function buildUploadMetadata(
   { name, edits = {}, metadata = {} }: Pick<NewUpload, "name" | "edits" | "metadata">,
   recipe: CatalogEntry,
 ): Record<string, string> {
-  const entries: Record<string, string> = {
-    [RECIPE_METADATA]: recipe.name,
-    [RECIPE_VERSION_METADATA]: recipe.version,
-  };
-  if (Object.keys(edits).length) entries[EDITS_METADATA] = JSON.stringify(edits);
+  const entries: Record<string, string> = {};
   if (Object.keys(metadata).length) entries[CALLER_METADATA] = encodeMetadata(metadata);
+  const settings = {
+    recipe: recipe.name,
+    recipe_version: recipe.version,
+    edits: encodeEdits(edits),
+  };
+  return applySettings(entries, name, settings);
+}
+
+/** Returns the edits as a job's record has them. */
+export function encodeEdits(edits: Edits): string | undefined {
+  return Object.keys(edits).length ? JSON.stringify(edits) : undefined;
+}
+
+export type Settings = Pick<Submitted, "recipe" | "recipe_version" | "edits">;
+
+/** Returns the metadata of an upload with this file name and these settings instead of its own. */
+export function applySettings(
+  metadata: Record<string, string>,
+  name: string,
+  { recipe, recipe_version, edits }: Settings,
+): Record<string, string> {
+  const entries: Record<string, string> = { ...metadata, [RECIPE_METADATA]: recipe };
+  for (const key of [NAME_METADATA, RECIPE_VERSION_METADATA, EDITS_METADATA]) delete entries[key];
+  if (recipe_version) entries[RECIPE_VERSION_METADATA] = recipe_version;
+  if (edits) entries[EDITS_METADATA] = edits;
 
   const usedBytes = [NAME_METADATA, ...Object.entries(entries).flat()].join("").length;
   return { ...entries, [NAME_METADATA]: shortenFileName(name, MAX_S3_METADATA_BYTES - usedBytes) };
@@ -173,7 +194,7 @@ export function buildUploadMetadata(
 /** Returns the encoded name. One that is too long keeps its end, because of the extension. */
 function shortenFileName(name: string, maxBytes: number): string {
   let characters = [...name];
-  while (encodeFileName(characters.join("")).length > maxBytes) {
+  while (characters.length && encodeFileName(characters.join("")).length > maxBytes) {
     characters = characters.slice(Math.ceil(characters.length / 10));
   }
   return encodeFileName(characters.join(""));

@@ -1,4 +1,5 @@
-// Lets a job have one retry at a time, whichever instance of the service is asked and how often.
+// Lets a job have one retry with the same changes at a time, whichever instance of the service is
+// asked and how often.
 
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -6,6 +7,7 @@ import { z } from "zod";
 import { ApiError } from "../common/api-error.ts";
 import { PATIENCE_MS, waitBriefly } from "../common/concurrency.ts";
 import { isFinished } from "../model/job-state.ts";
+import { sha256 } from "../storage/ids.ts";
 import { keys } from "../storage/records.ts";
 import type { Store } from "../storage/s3.ts";
 import type { JobIndex } from "./job-index.ts";
@@ -15,7 +17,7 @@ const LEASE_MS = 60_000;
 const POLL_MS = 200;
 const RETRY_AFTER_S = 15;
 
-/** The record `retried.json` of the job that is retried. It gets `job` once that is submitted. */
+/** A record `retried*.json` of the job that is retried. It gets `job` once that is submitted. */
 const Attempt = z.object({
   request: z.uuid(),
   renewed_unix_ms: z.number(),
@@ -38,8 +40,10 @@ export class Retries {
   }
 
   /** Returns the job's retry that is open, or else a new one. Throws if that takes long. */
-  async ensure(id: string, submit: Submit): Promise<string> {
-    const key = keys.retried(id);
+  async ensure(id: string, changes: object, submit: Submit): Promise<string> {
+    const json = JSON.stringify(changes);
+    const suffix = json === "{}" ? "" : `-${sha256(json).slice(0, 16)}`;
+    const key = keys.retried(id).replace(".json", `${suffix}.json`);
     const deadline = performance.now() + PATIENCE_MS;
     for (; performance.now() < deadline; await sleep(POLL_MS)) {
       const stored = await this.#store.readVersion(this.#bucket, key);

@@ -15,12 +15,14 @@ const PNG_TRAILER = "\0\0\0\0IEND\xaeB`\x82";
 export function checkEdits({
   start_s,
   end_s,
+  poster_s,
   loudness_lufs,
   watermark,
 }: Edits): string | undefined {
   const limits = [
     { name: "start", value: start_s, min: 0, max: MAX_TIME_S, unit: "s" },
     { name: "end", value: end_s, min: 0, max: MAX_TIME_S, unit: "s" },
+    { name: "poster's time", value: poster_s, min: 0, max: MAX_TIME_S, unit: "s" },
     { name: "loudness", value: loudness_lufs, min: -40, max: -10, unit: "LUFS" },
     { name: "watermark's size", value: watermark?.size_percent, min: 1, max: 100, unit: "%" },
   ];
@@ -33,7 +35,18 @@ export function checkEdits({
   if (end_s !== undefined && Math.fround(end_s - (start_s ?? 0)) < Math.fround(MIN_DURATION_S)) {
     return `the end must be at least ${MIN_DURATION_S} s after the start`;
   }
+  if (poster_s !== undefined && (poster_s < (start_s ?? 0) || poster_s > (end_s ?? Infinity))) {
+    const advice = "choose a time between the start and the end";
+    return `the poster is at ${poster_s} s of the original; ${advice}`;
+  }
   return undefined;
+}
+
+/** Takes the edits that `edits` does not set from `earlier`. Start and end count as one edit. */
+export function mergeEdits(edits: Edits, earlier: Edits): Edits {
+  const { start_s: _start, end_s: _end, ...untrimmed } = earlier;
+  const hasTrim = edits.start_s !== undefined || edits.end_s !== undefined;
+  return { ...(hasTrim ? untrimmed : earlier), ...edits };
 }
 
 /** Returns what is wrong with a watermark, if anything. Each character of `binary` is one byte. */

@@ -56,6 +56,7 @@ export const Output = z.object({
 export const Edits = z.strictObject({
   start_s: z.number().optional().describe("the result begins with the frame at this time"),
   end_s: z.number().optional().describe("the result ends at this time of the original"),
+  poster_s: z.number().optional().describe("the poster shows this time of the original"),
   loudness_lufs: z.number().optional().describe("-40 to -10, by EBU R 128"),
   watermark: z
     .strictObject({
@@ -163,7 +164,7 @@ export const Job = z.object({
     .nullable()
     .describe("why one task transcodes the entire video, such as: it is short"),
   is_audio_only: z.boolean().describe("its result has audio but no video"),
-  is_broadcast: z.boolean().describe("it comes from a live stream, and has no original"),
+  is_broadcast: z.boolean().describe("it comes from a live stream, and has no upload"),
   stream: z.string().nullable().describe("the id of the stream of a broadcast or an export"),
   archive: z
     .object({
@@ -395,6 +396,12 @@ export const NewUpload = JobSettings.extend({
     .boolean()
     .default(false)
     .describe("it is sent in parts, which can be resumed. A file above 5 GB must be"),
+});
+
+export const Retry = z.strictObject({
+  recipe: z.string().max(64).optional().describe("by default, the job's version of its recipe"),
+  edits: Edits.optional().describe("each replaces the same edit; start and end count as one"),
+  clear_edits: z.boolean().optional().describe("drops the other edits of the job"),
 });
 
 export const NewImport = JobSettings.extend({

@@ -431,24 +431,28 @@ export class Store {
     );
   }
 
-  /** Copies an object of any size together with its metadata, unless it is gone. */
-  async copy(bucket: string, from: string, to: string): Promise<void> {
-    const source = await this.head(bucket, from);
+  /** Copies an object of any size unless it is gone. `change` returns the copy's metadata. */
+  async copy(
+    from: { bucket: string; key: string },
+    { bucket, key: to }: { bucket: string; key: string },
+    change = (metadata: ObjectHead["metadata"]) => metadata,
+  ): Promise<void> {
+    const source = await this.head(from.bucket, from.key);
     if (!source) return;
-    const CopySource = `${bucket}/${from.split("/").map(encodeURIComponent).join("/")}`;
+    const CopySource = `${from.bucket}/${from.key.split("/").map(encodeURIComponent).join("/")}`;
     const target = { Bucket: bucket, Key: to };
+    const described = {
+      ...target,
+      ContentType: source.contentType,
+      Metadata: change(source.metadata),
+    };
     if (source.bytes <= MAX_COPY_BYTES) {
-      await this.#copyClient.send(new CopyObjectCommand({ ...target, CopySource }));
+      const input = { ...described, CopySource, MetadataDirective: "REPLACE" as const };
+      await this.#copyClient.send(new CopyObjectCommand(input));
       return;
     }
 
-    const { UploadId = "" } = await this.#client.send(
-      new CreateMultipartUploadCommand({
-        ...target,
-        ContentType: source.contentType,
-        Metadata: source.metadata,
-      }),
-    );
+    const { UploadId = "" } = await this.#client.send(new CreateMultipartUploadCommand(described));
     try {
       await this.#copyParts({ ...target, UploadId }, CopySource, source);
     } catch (error) {

@@ -6,12 +6,12 @@ use aws_sdk_s3::{
     config::Builder,
     config::timeout::{TimeoutConfig, TimeoutConfigBuilder},
     primitives::{ByteStream, Length},
-    types::{CompletedMultipartUpload, CompletedPart},
+    types::{CompletedMultipartUpload, CompletedPart, MetadataDirective},
 };
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 
-use super::{ObjectStore, StoreError, classify, percent_encoded, unix_ms, unquoted};
+use super::{ObjectHead, ObjectStore, StoreError, classify, percent_encoded, unix_ms, unquoted};
 use crate::session::ANSWER_TIMEOUT;
 
 /// Part size of a multipart upload, bytes (S3 allows 10,000 parts of at least 5 MiB).
@@ -84,15 +84,35 @@ impl ObjectStore {
     /// Copies an object of any size with its metadata. Returns the copy's ETag without quotes.
     pub async fn copy(&self, bucket: &str, from: &str, to: &str) -> Result<String, StoreError> {
         let head = self.head(bucket, from).await?;
-        let source = &format!("{bucket}/{from}");
+        self.copy_as(&format!("{bucket}/{from}"), bucket, to, &head).await
+    }
+
+    /// Works like [`Self::copy`], from `source`, which is `BUCKET/KEY`. `head` has its size, and
+    /// the content type and the metadata that the copy gets.
+    pub async fn copy_as(
+        &self,
+        source: &str,
+        bucket: &str,
+        to: &str,
+        head: &ObjectHead,
+    ) -> Result<String, StoreError> {
+        let content_type = head.content_type.as_deref().unwrap_or("application/octet-stream");
         if head.size <= COPY_PART_BYTES {
-            let call = self.client.copy_object().bucket(bucket).key(to);
-            let answer = call.copy_source(percent_encoded(source)).send().await;
-            let answer = answer.map_err(|error| classify(bucket, from, error))?;
+            let request = self
+                .client
+                .copy_object()
+                .bucket(bucket)
+                .key(to)
+                .copy_source(percent_encoded(source))
+                .metadata_directive(MetadataDirective::Replace)
+                .content_type(content_type)
+                .set_metadata(Some(head.metadata.clone().into_iter().collect()));
+            let (from_bucket, from) = source.split_once('/').unwrap_or_default();
+            let answer =
+                request.send().await.map_err(|error| classify(from_bucket, from, error))?;
             return Ok(unquoted(answer.copy_object_result().and_then(|result| result.e_tag())));
         }
 
-        let content_type = head.content_type.as_deref().unwrap_or("application/octet-stream");
         let id = &self.begin_upload(bucket, to, content_type, &head.metadata).await?;
         let part_bytes = COPY_PART_BYTES.max(head.size.div_ceil(MAX_PARTS));
         let parts = futures::stream::iter(0..head.size.div_ceil(part_bytes)).map(|index| {

@@ -1,4 +1,4 @@
-//! Trim, watermark and loudness, which can be set in a recipe or for a single job.
+//! Trim, poster, watermark and loudness, which can be set in a recipe or for a single job.
 //!
 //! `web/service/model/edits.ts` has the same rules, so that the web app can refuse a value
 //! before the upload.
@@ -32,6 +32,10 @@ pub struct Edits {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = *TRIM_TIMES_S.start(), max = *TRIM_TIMES_S.end()))]
     pub end_s: Option<f64>,
+    /// Posters show the frame that is on screen this many seconds into the source.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = *TRIM_TIMES_S.start(), max = *TRIM_TIMES_S.end()))]
+    pub poster_s: Option<f64>,
     /// Each audio track is normalized to this integrated loudness (EBU R 128).
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = *LOUDNESS_LUFS.start(), max = *LOUDNESS_LUFS.end()))]
@@ -81,6 +85,7 @@ impl Edits {
     pub fn check(&self) -> Result<(), String> {
         check_range("start", self.start_s, TRIM_TIMES_S, "s")?;
         check_range("end", self.end_s, TRIM_TIMES_S, "s")?;
+        check_range("poster's time", self.poster_s, TRIM_TIMES_S, "s")?;
         check_range("loudness", self.loudness_lufs, LOUDNESS_LUFS, "LUFS")?;
         let size_percent = self.watermark.as_ref().map(|watermark| watermark.size_percent.into());
         check_range("watermark's size", size_percent, WATERMARK_PERCENT, "%")?;
@@ -92,7 +97,15 @@ impl Edits {
                 return Err(format!("the end must be at least {MIN_DURATION_S} s after the start"));
             }
         }
-        Ok(())
+
+        let kept_s = self.start_s.unwrap_or(0.0)..=self.end_s.unwrap_or(f64::MAX);
+        match self.poster_s {
+            Some(poster_s) if !kept_s.contains(&poster_s) => Err(format!(
+                "the poster is at {poster_s} s of the original; choose a time between the start \
+                 and the end"
+            )),
+            _ => Ok(()),
+        }
     }
 
     pub fn has_trim(&self) -> bool {
@@ -105,6 +118,7 @@ impl Edits {
         Self {
             start_s: trim.start_s,
             end_s: trim.end_s,
+            poster_s: self.poster_s.or(recipe.poster_s),
             loudness_lufs: self.loudness_lufs.or(recipe.loudness_lufs),
             watermark: self.watermark.or(recipe.watermark),
         }

@@ -11,7 +11,8 @@ use crate::model::function::{AppliedFunction, EntryPoint};
 use crate::model::ladder::{Decisions, Fitter};
 use crate::model::recipe::{AudioSettings, Codec, Kind, Output, Recipe};
 use crate::model::source::{AudioTrack, Size, Source};
-use crate::model::stills::Stills;
+use crate::model::stills::{Purpose, Stills};
+use crate::model::trim::check_poster;
 use crate::model::video_rendition::VideoRendition;
 
 /// A second transcode is worthwhile if it multiplies the number of pixels by more than this.
@@ -83,6 +84,11 @@ impl Renditions {
                 renditions.packages.push((output.name.clone(), package));
             }
         }
+        if let Some(poster_s) = recipe.edits.poster_s
+            && renditions.stills.iter().any(|stills| stills.purpose == Purpose::Poster)
+        {
+            check_poster(poster_s, source.skipped_s() + source.end_s())?;
+        }
         if let Some(name) = &recipe.transform
             && renditions.has_images()
         {
@@ -150,7 +156,10 @@ impl Renditions {
                 }
                 Some(Package::Mp4 { video: None, audios, has_subtitles: false, has_chapters: true })
             }
-            Kind::Poster { height } => Some(self.add_stills(Stills::plan_poster(track?, *height))),
+            Kind::Poster { height } => {
+                let time_s = recipe.edits.poster_s.map(|poster_s| poster_s - source.skipped_s());
+                Some(self.add_stills(Stills::plan_poster(track?, *height, time_s)))
+            }
             Kind::ContactSheet { grid } => {
                 Some(self.add_stills(Stills::plan_contact_sheet(track?, duration_s, *grid)))
             }

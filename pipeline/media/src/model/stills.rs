@@ -12,6 +12,8 @@ use crate::model::time::to_f64;
 const POSTER_CANDIDATES: u64 = 9;
 /// Stills are taken slightly late, so that they catch a frame whose timestamp was rounded up.
 const DELAY_MS: u64 = 1;
+/// With its delay and any rounding, a still this far from the end is within the video.
+const END_MARGIN_MS: u64 = 3;
 /// A tile is at most this many times as high as it is wide.
 const MAX_TILE_RATIO: f64 = 4.0;
 
@@ -37,12 +39,17 @@ pub struct Stills {
 }
 
 impl Stills {
-    /// Ignores for how long the audio holds the last frame, because that is often black.
-    pub(crate) fn plan_poster(track: &VideoTrack, height: Option<u32>) -> Self {
+    /// Takes the frame at `time_s` of the timeline, or else several candidates. These ignore for
+    /// how long the audio holds the last frame, because that is often black.
+    pub(crate) fn plan_poster(
+        track: &VideoTrack,
+        height: Option<u32>,
+        time_s: Option<f64>,
+    ) -> Self {
         let size = track.fit(height);
         let display_width = round_to_even(f64::from(size.width) * to_f64(track.pixel_aspect));
         let step_s = track.timing.duration_s / (POSTER_CANDIDATES + 1) as f64;
-        Self {
+        let candidates = Self {
             purpose: Purpose::Poster,
             count: POSTER_CANDIDATES,
             first_ms: to_ms(track.timing.start_s + step_s) + DELAY_MS,
@@ -50,7 +57,13 @@ impl Stills {
             size: Size { width: display_width, height: size.height },
             columns: 1,
             rows: 1,
-        }
+        };
+        let Some(time_s) = time_s else { return candidates };
+
+        // Where there is only audio, a player shows the first or the last frame.
+        let latest_ms = to_ms(track.timing.end_s()).saturating_sub(END_MARGIN_MS);
+        let time_ms = to_ms(time_s).min(latest_ms).max(to_ms(track.timing.start_s));
+        Self { count: 1, first_ms: time_ms + DELAY_MS, ..candidates }
     }
 
     /// Divides the video into one interval for each tile, and takes the middle of each. A short

@@ -19,6 +19,17 @@ pub fn check_start(start_s: f64, duration_s: f64) -> Result<(), BadVideo> {
     bad(format!("The start is at {start_s} s, but the video lasts only {duration_s:.2} s."))
 }
 
+/// Checks the time of the poster against the duration of the video.
+///
+/// # Errors
+/// Fails if the video has ended before `poster_s`.
+pub fn check_poster(poster_s: f64, duration_s: f64) -> Result<(), BadVideo> {
+    if poster_s <= duration_s + ROUNDING_S {
+        return Ok(());
+    }
+    bad(format!("The poster is at {poster_s} s, but the video lasts only {duration_s:.2} s."))
+}
+
 impl Source {
     /// Keeps only the part between the start and the end in `edits`.
     ///

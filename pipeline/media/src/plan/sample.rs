@@ -36,6 +36,7 @@ impl SamplePlan {
 
         recipe.edits.start_s = Some(excerpt_s.start);
         recipe.edits.end_s = Some(excerpt_s.end);
+        recipe.edits.poster_s = None;
         let plan = JobPlan::with_opening(recipe, limits, probe, |_| Opening::Full)?;
         let factor = sum_costs_s(&entire) / sum_costs_s(&plan);
         Ok(Self { plan, factor })

@@ -15,6 +15,9 @@ pub struct EditArguments {
     /// End at this time of the original
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     pub end: Option<f64>,
+    /// Take the poster at this time of the original
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    pub poster: Option<f64>,
     /// Loudness by EBU R 128: -16 for the web, -23 for broadcast
     #[arg(long, value_name = "LUFS", allow_negative_numbers = true)]
     pub loudness: Option<f64>,
@@ -73,6 +76,7 @@ impl EditArguments {
         let edits = Edits {
             start_s: self.start,
             end_s: self.end,
+            poster_s: self.poster,
             loudness_lufs: self.loudness,
             watermark: watermark.as_ref().map(|png| Watermark {
                 image: hash::digest(png),

@@ -61,3 +61,36 @@ async fn slow_a_trim_after_the_last_frame_shows_that_frame() {
         assert_eq!(read_slide_numbers(&result, name)[..6], [2; 6], "{name}");
     }
 }
+
+#[tokio::test]
+#[ignore = "needs ffmpeg: run make test"]
+async fn the_poster_shows_the_frame_at_its_time_of_the_original() {
+    let mut fixture = Fixture::new();
+    // Each of the 100 frames is brighter than the one before, and the audio lasts 4 s longer.
+    let video = "-f lavfi -i color=s=64x36:r=5:d=20,geq=lum='20+2*N':cb=128:cr=128";
+    let inputs = format!("{video} -f lavfi -i sine=r=8000:d=24");
+    let clip = fixture.make("clip.mp4", &format!("{inputs} X264 -qp 1 -g 10 -c:a aac"));
+    let outputs = format!("{VIDEO}, {{name: poster.jpg, kind: poster}}");
+
+    for (edits, frame) in [
+        (r#"{"poster_s": 0}"#, 0),
+        (r#"{"poster_s": 12}"#, 60),
+        (r#"{"poster_s": 11.9, "start_s": 3.1}"#, 59),
+        (r#"{"poster_s": 18, "end_s": 18}"#, 89),
+        (r#"{"poster_s": 23}"#, 99),
+    ] {
+        fixture.edits = Some(edits.to_owned());
+        for result in [
+            fixture.transcode_chunked(&clip, &outputs).await,
+            fixture.transcode_unchunked(&clip, &outputs).await,
+        ] {
+            let options = "-vf scale=out_range=tv,format=yuv420p -f rawvideo";
+            let luma = decode(&result.file("poster.jpg"), options)[0];
+            assert!(luma.abs_diff(20 + 2 * frame) <= 1, "{edits}: {luma}");
+        }
+    }
+
+    fixture.edits = Some(r#"{"poster_s": 25, "start_s": 5}"#.to_owned());
+    let error = fixture.plan(&clip, &outputs).await.unwrap_err().to_string();
+    assert!(error.contains("The poster is at 25 s, but the video lasts only 24."), "{error}");
+}

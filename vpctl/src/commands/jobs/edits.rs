@@ -1,11 +1,11 @@
-//! Checks the edits of `submit` before anything is uploaded.
+//! Checks the edits of `submit` and `jobs retry` before anything is uploaded.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use vp_jobs::{hash, keys};
 use vp_media::container::mp4::Movie;
-use vp_media::model::trim::check_start;
+use vp_media::model::trim::{check_poster, check_start};
 use vp_store::Store;
 use vp_transcode::cli::{EditArguments, EditError, LoadedEdits};
 
@@ -22,11 +22,11 @@ impl CheckedEdits {
         })?;
 
         for video in videos {
-            if let Some(start_s) = options.start
-                && let Some(duration_s) = read_duration_s(video)
-            {
-                check_start(start_s, duration_s)
-                    .map_err(|error| Failure::Usage(format!("{}: {error}", video.display())))?;
+            let has_times = options.start.is_some() || options.poster.is_some();
+            if has_times && let Some(duration_s) = read_duration_s(video) {
+                let refuse = |error| Failure::Usage(format!("{}: {error}", video.display()));
+                check_start(options.start.unwrap_or(0.0), duration_s).map_err(refuse)?;
+                check_poster(options.poster.unwrap_or(0.0), duration_s).map_err(refuse)?;
             }
         }
         Ok(Self(edits))

@@ -14,16 +14,17 @@ use indicatif::MultiProgress;
 use serde_json::json;
 use vp_common::clock::unix_ms;
 use vp_jobs::JobId;
-use vp_store::jobs::{self, Job, JobState};
+use vp_store::jobs::{self, Changes, Job, JobState};
 use vp_store::search::{Filter, search};
 use vp_store::{ClusterStore, Store};
 use vp_trace::{TraceStore, otlp};
 
 use self::download::download;
+use self::edits::CheckedEdits;
 use self::render::{advise_retry, describe_deleted_outputs, render_details, render_list};
 use self::watch::wait_until_finished;
 use super::user::warn_of_unknown_owner;
-use crate::arguments::{JobsCommand, JobsListArguments};
+use crate::arguments::{JobsCommand, JobsListArguments, RetryArguments};
 use crate::failure::{EXIT_FAILED, Exit, Failure};
 use crate::terminal::{Screen, confirm_deletion};
 use crate::view::{self, units::to_unix_ms};
@@ -56,7 +57,9 @@ pub async fn run(store: &Store, screen: &Screen, command: JobsCommand) -> Exit {
             }
             delete(store, screen, &jobs, yes).await
         }
-        JobsCommand::Retry { job, wait } => retry(store, screen, &find(job).await?, wait).await,
+        JobsCommand::Retry(arguments) => {
+            retry(store, screen, &find(arguments.job.clone()).await?, arguments).await
+        }
     }
 }
 
@@ -185,9 +188,18 @@ async fn delete(store: &Store, screen: &Screen, selected: &[Job], yes: bool) -> 
     Ok(if outputs.len() == selected.len() { 0 } else { EXIT_FAILED })
 }
 
-async fn retry(store: &Store, screen: &Screen, job: &Job, wait: bool) -> Exit {
+async fn retry(store: &Store, screen: &Screen, job: &Job, arguments: RetryArguments) -> Exit {
+    let RetryArguments { recipe, clear_edits, wait, edits, .. } = arguments;
+    let recipe_version = match &recipe {
+        Some(name) => submit::pin_recipe(store, name).await?,
+        None => None,
+    };
+    let owner = job.owner.as_deref().unwrap_or_default();
+    let edits = CheckedEdits::new(&edits, &[])?.store(store, owner).await?;
+    let changes = Changes { recipe, recipe_version, edits, clears_edits: clear_edits };
+
     let id = &job.job;
-    let (new_id, new_key) = jobs::retry(store, job).await?;
+    let (new_id, new_key) = jobs::retry(store, job, &changes).await?;
 
     if !wait {
         let output = json!({"job": new_id, "retry_of": id, "key": new_key});

@@ -181,7 +181,7 @@ fn report_results(
 }
 
 /// Returns the current version of a recipe, and refuses one that the cluster cannot use.
-async fn pin_recipe(store: &Store, name: &str) -> Result<Option<String>, Failure> {
+pub(super) async fn pin_recipe(store: &Store, name: &str) -> Result<Option<String>, Failure> {
     match recipes::find_version(store, name).await {
         Ok(version) => {
             vp_store::recipes::refuse_outdated(store, name).await?;
