@@ -164,7 +164,7 @@ def main() -> int:
     def poll_launches(addresses: set[str]) -> None:
         launches.poll(addresses, serving=executors.loads)
 
-    feeder = Feeder(settings.store)
+    feeder = Feeder(settings.store, lambda: processor.batch_stalls)
     has_batches = processor.discovery.has_batches
     pool = ThreadPoolExecutor()
     background = [

@@ -60,6 +60,7 @@ async fn archive_with(
         owner: "ada".into(),
         input: PlannedInput::Broadcast(planned),
         batch: None,
+        is_import: false,
         destination: None,
         sample_factor: None,
         outputs: recipe.outputs.iter().map(Into::into).collect(),

@@ -8,22 +8,22 @@ use vp_store::batches::{BatchProgress, ItemPage};
 
 use crate::{functions, run, store::Store};
 
-const SOURCE: &str = "s3://archive/2019";
-const DESTINATION: &str = "s3://site/video";
-const NAMES: [&str; 6] = ["a b/ä+%41 #?.mp4", "b.mp4", "c.mp4", "d.mp4", "e.mp4", "f.mp4"];
+pub const SOURCE: &str = "s3://archive/2019";
+pub const DESTINATION: &str = "s3://site/video";
+pub const NAMES: [&str; 6] = ["a b/ä+%41 #?.mp4", "b.mp4", "c.mp4", "d.mp4", "e.mp4", "f.mp4"];
 
-struct Library {
-    store: Store,
+pub struct Library {
+    pub store: Store,
 }
 
 /// A batch that was started.
-struct Started {
-    id: String,
-    names: Vec<String>,
+pub struct Started {
+    pub id: String,
+    pub names: Vec<String>,
 }
 
 impl Library {
-    async fn create() -> Self {
+    pub async fn create() -> Self {
         let library = Self { store: Store::start().await };
         library.store.ship_recipes().await;
         for bucket in ["archive", "site"] {
@@ -37,19 +37,19 @@ impl Library {
         library
     }
 
-    async fn put(&self, bucket: &str, key: &str, content: impl ToString) {
+    pub async fn put(&self, bucket: &str, key: &str, content: impl ToString) {
         let body = content.to_string().into();
         self.store.objects.put(bucket, key, body, "text/plain").await.unwrap();
     }
 
     #[track_caller]
-    fn batch(&self, arguments: &[&str], code: i32, errors: &[&str]) -> Value {
+    pub fn batch(&self, arguments: &[&str], code: i32, errors: &[&str]) -> Value {
         let mut command = self.store.vpctl();
         let output = run(command.args(["-o", "json", "batch"]).args(arguments), code, errors);
         serde_json::from_str(&output).unwrap_or_default()
     }
 
-    async fn start(&self, recipe: &str) -> Started {
+    pub async fn start(&self, recipe: &str) -> Started {
         let arguments = ["start", SOURCE, "--to", DESTINATION, "--recipe", recipe, "--yes"];
         let status = self.batch(&arguments, 0, &[]);
         let id = status["batch"].as_str().unwrap().to_owned();
@@ -63,7 +63,7 @@ impl Library {
     }
 
     /// Every item gets a file, because one without a result may be delivered in part.
-    async fn end(&self, batch: &Started, progress: BatchProgress) {
+    pub async fn end(&self, batch: &Started, progress: BatchProgress) {
         for name in &batch.names {
             self.put("site", &format!("video/{name}/720p.mp4"), "result").await;
         }

@@ -52,6 +52,7 @@ impl Job {
             owner: "ada".into(),
             input,
             batch: None,
+            is_import: false,
             destination: None,
             sample_factor: None,
             outputs: recipe.outputs.iter().map(Into::into).collect(),

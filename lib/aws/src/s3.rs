@@ -404,15 +404,16 @@ impl ObjectStore {
         read_pages(bucket, prefix, limit, self.client.list_objects_v2()).await
     }
 
-    /// Like [`Self::list`], but also finds out which archived objects are restored.
+    /// Like [`Self::list_first`], but also finds out which archived objects are restored.
     pub async fn list_with_restores(
         &self,
         bucket: &str,
         prefix: &str,
+        limit: usize,
     ) -> Result<Vec<Listed>, StoreError> {
         let attribute = OptionalObjectAttributes::RestoreStatus;
         let call = self.client.list_objects_v2().optional_object_attributes(attribute);
-        read_pages(bucket, prefix, usize::MAX, call).await
+        read_pages(bucket, prefix, limit, call).await
     }
 
     /// Deletes an object. Succeeds if it does not exist.

@@ -1,5 +1,7 @@
 """How the driver finds open jobs and lets go of them, and how many requests that costs."""
 
+import re
+
 import pytest
 
 from fakes import JOB, OTHER_JOB
@@ -29,8 +31,9 @@ def test_finished_jobs_cost_nothing() -> None:
         sim.run_to_end()
 
     def list_requests(sim: Simulation) -> list[tuple[str, str]]:
-        # The names of a trace's pages differ from run to run.
-        return [(method, key.partition("/trace/")[0]) for method, key in sim.store.requests]
+        # The names of a trace's pages and of the usage differ from run to run.
+        requests = sim.store.requests
+        return [(method, re.sub("(trace|usage)/.*", r"\1", key)) for method, key in requests]
 
     assert list_requests(old) == list_requests(new)
 

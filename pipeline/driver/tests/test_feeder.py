@@ -195,6 +195,32 @@ def test_only_failures_on_workers_stop_a_batch() -> None:
     assert 0 <= failing.progress["failed"] - MAX_CONSECUTIVE_FAILURES < MIN_WINDOW
 
 
+def test_an_item_that_is_no_video_is_ignored_with_its_reason() -> None:
+    pipeline = Pipeline(40)
+    pipeline.step()
+    pipeline.end_jobs()
+    result = json.loads(pipeline.objects[keys.closed(FIRST_JOB)])
+    refusal = {"state": "failed", "generation": 0, "is_ignored": True}
+    pipeline.objects[keys.closed(FIRST_JOB)] = to_json(result | refusal)
+    pipeline.finish()
+
+    counts = [pipeline.progress[name] for name in ("done", "failed", "ignored", "ignored_bytes")]
+    assert counts == [39, 0, 1, 1]
+    assert not pipeline.store.list_names(keys.batch_failure(BATCH, ""))
+    record = json.loads(pipeline.objects[keys.batch_ignored(BATCH, "000000000")])
+    assert record == {"name": "0.mp4", "job": FIRST_JOB, "reason": "Why."}
+
+
+def test_a_stall_is_written_once_for_the_whole_batch() -> None:
+    pipeline = Pipeline(100)
+    pipeline.step()
+    for stalls, write_count in [({BATCH: "Why."}, 1), ({BATCH: "Why."}, 0), ({}, 1), ({}, 0)]:
+        pipeline.feeder.get_stalls = stalls.copy
+        pipeline.step()
+        assert pipeline.progress["stall"] == stalls.get(BATCH)
+        assert sum(method == "put" for method, _ in pipeline.store.requests) == write_count
+
+
 def test_the_warnings_of_a_job_are_counted_and_kept_with_the_name_of_its_source() -> None:
     pipeline = Pipeline(3)
     pipeline.step()

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from fakes import JOB, OTHER_JOB
+from fakes import FINISHED, JOB, OTHER_JOB, build_success
 from simulation import KEEPS_RUNNING, TIMEOUT_S, LiveSimulation, Simulation
 from vpdriver.common.progress import Demand
 from vpdriver.spark.transcoder import build_failure
@@ -184,6 +184,45 @@ def test_the_driver_says_what_waiting_work_waits_for() -> None:
     sim.run_to_end()
     sim.run_to_end(OTHER_JOB)
     assert read_stall(sim) == (0, "publish")
+
+
+@pytest.mark.parametrize("is_ignored", [False, True])
+def test_refusals_are_progress_for_the_items_that_wait_behind_them(is_ignored: bool) -> None:
+    sim = Simulation()
+    sim.submit()
+    sim.store.objects[keys.reference(JOB)] = b"{}"
+    for number in range(40):
+        job = f"{number:020}"
+        result = {"job": job, "state": "failed", "generation": 0, "is_ignored": is_ignored}
+        sim.store.objects[keys.result(job)] = json.dumps(result).encode()
+        sim.store.objects[keys.refused(job)] = b""
+        sim.run_for(30, step_s=5)
+        assert read_stall(sim)[0] <= 30
+    assert sim.alarm == ""
+    assert sim.driver.count_jobs()["failed"] == (0 if is_ignored else 40)
+
+    sim.run_for(1000, step_s=5)
+    assert read_stall(sim) == (1025, "ingest")
+    assert JOB in sim.alarm
+
+
+def test_a_batch_is_stalled_only_while_none_of_its_jobs_gets_a_core() -> None:
+    sim = Simulation()
+    sim.cores = 0
+    sim.outcomes["unchunked"] = KEEPS_RUNNING
+    sim.add_upload(chunks=0)
+    for number in range(3):
+        sim.add_batch_job(f"{number:020}")
+    sim.run_for(20)
+    assert sim.driver.batch_stalls == {"1": "Waiting for a worker to start."}
+
+    sim.cores = 1
+    sim.run_for(5)
+    assert sim.driver.batch_stalls == {"1": "The workers are busy with other jobs."}
+
+    sim.outcomes[sim.started[0].group] = build_success(finished=FINISHED)
+    sim.run_for(60)
+    assert sim.driver.batch_stalls == {}
 
 
 def test_a_long_task_is_progress_and_repeating_a_failed_one_is_not() -> None:

@@ -17,6 +17,7 @@ use vp_transcode::{Failure, Transcoder, planning};
 use crate::invoke::Invoke;
 use crate::probe::RemoteFfprobe;
 use crate::produce;
+use crate::screening::find_reason_to_ignore;
 use crate::settings::Settings;
 
 const MAX_ATTEMPTS: u32 = 3;
@@ -186,6 +187,14 @@ impl Ingester {
             batch: submitted.input.batch_item().map(|item| item.batch.as_str()),
             deadline,
         };
+        if let Some(item) = submitted.input.batch_item().filter(|_| settings.probes)
+            && let Some(reason) =
+                find_reason_to_ignore(&self.store, &ffprobe, item, settings.limits).await?
+        {
+            let refusal = JobResult::from_refusal(job, ReasonCode::BadInput, reason);
+            return self.announce_refusal(JobResult { is_ignored: true, ..refusal }).await;
+        }
+
         match self.transcoder.plan(submitted, recipe, settings, &ffprobe).await {
             Ok(plan) => {
                 tracing::info!(%job, ms = started.elapsed().as_millis(), "video is planned");
@@ -265,8 +274,12 @@ impl Ingester {
     }
 
     async fn fail(&self, job: JobId, code: ReasonCode, reason: String) -> anyhow::Result<Outcome> {
-        let marker = keys::refused(job.as_str());
-        let outcome = self.refuse(JobResult::from_refusal(job, code, reason)).await?;
+        self.announce_refusal(JobResult::from_refusal(job, code, reason)).await
+    }
+
+    async fn announce_refusal(&self, result: JobResult) -> anyhow::Result<Outcome> {
+        let marker = keys::refused(result.job.as_str());
+        let outcome = self.refuse(result).await?;
 
         // The job may be closed before the driver has seen it. Without the marker, it is only
         // missing from the driver's counters and log.

@@ -21,4 +21,5 @@ pub mod invoke;
 pub mod probe;
 pub mod produce;
 pub mod register;
+mod screening;
 pub mod settings;

@@ -130,6 +130,8 @@ define_keys! {
     batch_progress(batch: &str) = "batch-state/{batch}/progress.json";
     /// Holds the `ItemFailure` of the item with this number.
     batch_failure(batch: &str, number: &str) = "batch-state/{batch}/failures/{number}";
+    /// Holds the `ItemFailure` of the item with this number, if that is neither video nor audio.
+    batch_ignored(batch: &str, number: &str) = "batch-state/{batch}/ignored/{number}";
     /// Holds the `ItemWarnings` of the item with this number, if it has any.
     batch_warnings(batch: &str, number: &str) = "batch-state/{batch}/warnings/{number}";
     /// Holds a list of `Omitted` objects. Pages are numbered from 0.
@@ -140,6 +142,8 @@ define_keys! {
     reference(job: &JobId) = "references/{job}";
     /// Holds the PNG with this SHA-256. It expires 90 days after it was last written.
     watermark(owner: &str, sha256: &str) = "watermarks/{owner}/{sha256}";
+    /// Holds each owner's seconds of CPU time, as one run of the driver has counted them on a day.
+    usage(day: &str, run: &str) = "usage/{day}/{run}";
     /// Holds the tar archive with this SHA-256: the speech-to-text runtime or a model.
     speech_archive(sha256: &str) = "captions/{sha256}";
     /// Holds the tar archive with this SHA-256: the packages or the directory of a function.
@@ -152,6 +156,8 @@ pub const JOBS: &str = "jobs/";
 pub const OPEN: &str = "open/";
 pub const NEWEST: &str = "newest/";
 pub const OWNERS: &str = "owners/";
+pub const OUTPUT_SIZES: &str = "output-sizes/";
+pub const USAGE: &str = "usage/";
 pub const STREAMS: &str = "streams/";
 /// The name of the file that [`joined`] holds.
 pub const JOINED_NAME: &str = "joined.mp4";

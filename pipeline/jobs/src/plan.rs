@@ -27,6 +27,9 @@ pub struct Plan<Spec = JobSpec> {
     /// Only the job of a batch's item has this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub batch: Option<PlannedBatch>,
+    /// The input is a single object in an operator's own bucket.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_import: bool,
     /// The directory to which the outputs of a batch's item or an import are delivered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub destination: Option<Location>,
@@ -157,6 +160,11 @@ impl<Spec> Plan<Spec> {
             (PlannedInput::Upload(upload), _) | (_, Some(Joined { upload, .. })) => Ok(upload),
             _ => Err(NoUpload),
         }
+    }
+
+    /// Whether the job reads from or delivers to an operator's own bucket.
+    pub fn is_foreign(&self) -> bool {
+        self.is_import || self.destination.is_some()
     }
 
     pub fn broadcast(&self) -> Option<&PlannedBroadcast> {

@@ -292,6 +292,9 @@ pub struct JobResult {
     /// The code is set if `reason` says why the job has failed or makes no progress.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason_code: Option<ReasonCode>,
+    /// The job has failed on an item that is neither video nor audio, so its batch ignores it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_ignored: bool,
     /// The fraction of an unchunked transcode or of the captions that is done, from 0 to 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub progress: Option<f64>,
@@ -338,6 +341,7 @@ impl JobResult {
             warnings: Vec::new(),
             tracks: Vec::new(),
             reason_code: None,
+            is_ignored: false,
             progress: None,
             chunks: None,
             unchunked_reason: None,
@@ -429,6 +433,7 @@ mod tests {
             warnings: Vec::new(),
             tracks: Vec::new(),
             reason_code: None,
+            is_ignored: false,
             progress: None,
             chunks: None,
             unchunked_reason: None,

@@ -18,6 +18,7 @@ pub mod status;
 mod store;
 pub mod transcoder;
 mod update;
+pub mod usage;
 mod verbatim;
 pub mod web;
 

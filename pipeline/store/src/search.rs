@@ -14,6 +14,7 @@ use vp_common::clock::unix_ms;
 use vp_jobs::records::{Closed, Metadata, State, Submitted};
 use vp_jobs::{JobId, keys};
 
+use crate::batches::{self, ItemJob, SourceState};
 use crate::jobs::Job;
 use crate::jobs::reading::{self, CONCURRENT_REQUESTS, explain_waiting, read_without_status};
 use crate::{ClusterStore, Error, Listing, Store, web};
@@ -49,6 +50,9 @@ pub struct Filter {
     /// Only jobs with this entry in their metadata; can be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_entry)]
     pub metadata: Vec<(String, String)>,
+    /// The jobs of this batch, instead of those of users
+    #[arg(long, value_name = "BATCH", conflicts_with_all = ["owner", "metadata", "since", "until"])]
+    pub batch: Option<String>,
     /// The earliest time of submission.
     #[arg(skip)]
     pub from_unix_ms: Option<u64>,
@@ -99,27 +103,57 @@ impl Filter {
 }
 
 /// Lists up to `limit` jobs that match, newest first. Without any condition, older open jobs
-/// follow. The jobs of batches are found only then.
+/// follow. The jobs of batches are found only then, or by their batch.
 pub async fn search(store: &Store, filter: &Filter, limit: usize) -> Result<Listing<Job>, Error> {
     if *filter == Filter::default() {
         return Ok(reading::list(store, limit).await?);
     }
 
-    let listed_unix_ms = unix_ms();
-    let mut summaries = Vec::new();
-    for (owner, markers) in list_markers(store, filter.owner.as_deref()).await? {
-        summaries.extend(complete_index(store, &owner, &markers, listed_unix_ms).await?);
-    }
-    summaries.retain(|summary| filter.matches(summary));
-    summaries.sort_by_key(|summary| std::cmp::Reverse(summary.submitted_unix_ms));
-
-    let ids = summaries.iter().take(limit).filter_map(|summary| summary.job.parse().ok());
+    let summaries = match &filter.batch {
+        Some(batch) => summarize_batch(store, batch).await?,
+        None => summarize_owners(store, filter.owner.as_deref()).await?,
+    };
+    let matches = summaries.iter().filter(|summary| filter.matches(summary));
+    let ids = matches.take(limit).filter_map(|summary| summary.job.parse().ok());
     let reads = stream::iter(ids).map(async |id: JobId| read_without_status(store, &id).await);
     let mut jobs: Vec<Job> = reads.buffered(CONCURRENT_REQUESTS).try_collect().await?;
+    // A batch still counts a job that was deleted, and already one that is about to be registered.
+    jobs.retain(|job| job.submitted.is_some() || !job.damaged.is_empty());
     explain_waiting(store, &mut jobs).await;
 
     let damaged = jobs.iter().flat_map(|job| job.damaged.clone()).collect();
     Ok(Listing { records: jobs, damaged })
+}
+
+/// Summarizes the jobs of the batch whose id begins with `name`, newest first.
+async fn summarize_batch(store: &Store, name: &str) -> Result<Vec<JobSummary>, Error> {
+    let id = batches::find_id(store, name).await?;
+    let items = batches::list_jobs(store, &id).await;
+    let items = items.map_err(|error| batches::advise_on_damage(&id, error))?;
+
+    let summaries = items.filter_map(|ItemJob { job, name, state }| {
+        let state = match state {
+            SourceState::Open => SearchState::Open,
+            SourceState::Done => SearchState::Done,
+            SourceState::Failed => SearchState::Failed,
+            SourceState::Cancelled => SearchState::Cancelled,
+            SourceState::Waiting | SourceState::Skipped | SourceState::Ignored => return None,
+        };
+        let job = job.to_string();
+        Some(JobSummary { job, submitted_unix_ms: 0, state, name, metadata: Metadata::new() })
+    });
+    Ok(summaries.collect())
+}
+
+/// Summarizes the jobs of one owner or of all, newest first.
+async fn summarize_owners(store: &Store, owner: Option<&str>) -> Result<Vec<JobSummary>, Error> {
+    let listed_unix_ms = unix_ms();
+    let mut summaries = Vec::new();
+    for (owner, markers) in list_markers(store, owner).await? {
+        summaries.extend(complete_index(store, &owner, &markers, listed_unix_ms).await?);
+    }
+    summaries.sort_by_key(|summary| std::cmp::Reverse(summary.submitted_unix_ms));
+    Ok(summaries)
 }
 
 /// A job and the time of its submission.

@@ -16,7 +16,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{Notify, RwLock};
 use vp_aws::s3::ObjectStore;
 use vp_aws::{Endpoints, Session};
-use vp_jobs::input::{BatchItem, Reference, Upload};
+use vp_jobs::input::{BatchItem, Import, JobInput, Reference, Upload};
 use vp_jobs::location::Location;
 use vp_jobs::records::{Output, Submitted};
 use vp_jobs::tasks::{Outcome, Request, Task, TaskState};
@@ -109,7 +109,10 @@ impl Library {
             is_sample: false,
         };
         let reference = Reference { item, recipe: recipe.name.clone(), recipe_version: "1".into() };
-        let submitted = Submitted::from_reference(reference);
+        self.plan_submitted(Submitted::from_reference(reference), recipe).await
+    }
+
+    async fn plan_submitted(&self, submitted: Submitted, recipe: Recipe) -> Plan {
         let submitted = self.transcoder.register(submitted).await.unwrap();
 
         let ffprobe = LocalFfprobe(&self.transcoder.store);
@@ -284,7 +287,7 @@ async fn a_listing_says_which_objects_are_archived_or_restored() {
     let body = format!("<ListBucketResult>{}</ListBucketResult>", contents.concat());
 
     let client = connect(serve(200, &body).await).await;
-    let objects = client.list_with_restores("archive", "").await.unwrap();
+    let objects = client.list_with_restores("archive", "", usize::MAX).await.unwrap();
     assert!(objects.iter().all(|object| object.storage_class == "GLACIER"));
     assert!(objects.iter().map(|object| object.is_restored).eq([false, false, true]));
 }
@@ -311,8 +314,13 @@ async fn an_output_that_is_written_in_parts_is_delivered_when_it_is_complete() {
 
 #[tokio::test]
 #[ignore = "needs ffmpeg and the S3 server: run make test"]
-async fn a_lasting_refusal_of_the_source_fails_the_job_of_a_batch_while_an_upload_waits() {
-    let batch_plan = Library::start().await.plan("red", "360p").await;
+async fn a_lasting_refusal_of_the_source_fails_a_batch_s_job_or_an_import_while_an_upload_waits() {
+    let library = Library::start().await;
+    let batch_plan = library.plan("red", "360p").await;
+    let source = batch_plan.upload().unwrap().object.clone();
+    let import = Import { owner: "ada".into(), request: "1".into(), source, destination: None };
+    let submitted = Submitted::new(JobInput::Import(import), "360p", None);
+    let import_plan = library.plan_submitted(submitted, batch_plan.spec.recipe.clone()).await;
     let upload_plan = Plan { batch: None, destination: None, ..batch_plan.clone() };
     for (status, code, is_lasting) in [
         (403, "AccessDenied", true),
@@ -327,11 +335,13 @@ async fn a_lasting_refusal_of_the_source_fails_the_job_of_a_batch_while_an_uploa
         let client = connect(serve_error(status, code).await).await.without_retries();
         let transcoder = vp_store::transcoder::create_transcoder(client, "results".into());
 
-        let (_, outcome) = run_job(&transcoder, &batch_plan).await;
-        if is_lasting {
-            assert_failed(&outcome, code);
-        } else {
-            assert_eq!(outcome.state, TaskState::Interrupted, "{code}");
+        for plan in [&batch_plan, &import_plan] {
+            let (_, outcome) = run_job(&transcoder, plan).await;
+            if is_lasting {
+                assert_failed(&outcome, code);
+            } else {
+                assert_eq!(outcome.state, TaskState::Interrupted, "{code}");
+            }
         }
         let (_, outcome) = run_job(&transcoder, &upload_plan).await;
         assert_eq!(outcome.state, TaskState::Interrupted, "{code}");

@@ -48,3 +48,4 @@ pub use failure::Failure;
 pub use runner::IdleRunners;
 pub use scratch::DIRECTORY_PREFIX;
 pub use transcoder::Transcoder;
+pub use upload::choose_file_name;

@@ -271,6 +271,7 @@ fn build_plan(submitted: &Submitted, input: PlannedInput, spec: JobSpec) -> Plan
         planning: None,
         sample_factor: None,
         batch: None,
+        is_import: false,
         destination: None,
         joined: None,
         spec,

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use tokio::task::spawn_blocking;
 use vp_common::clock::unix_ms;
+use vp_jobs::input::JobInput;
 use vp_jobs::plan::{PlannedInput, PlannedUpload};
 use vp_jobs::records::Submitted;
 use vp_jobs::tasks::{Task, Tasks};
@@ -148,6 +149,7 @@ impl Transcoder {
             owner: submitted.input.owner().to_owned(),
             input: PlannedInput::Upload(upload),
             batch: batch_item.map(Into::into),
+            is_import: matches!(submitted.input, JobInput::Import(_)),
             destination,
             sample_factor: batch_item.is_some_and(|item| item.is_sample).then_some(1.0),
             outputs: recipe.outputs.iter().map(Into::into).collect(),

@@ -9,7 +9,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Manage the web app", &["user", "web-settings"]),
     ("Observe the cluster", &[
         "status", "nodes", "roles", "events", "plan", "explain", "logs", "audit", "alarms",
-        "bundle",
+        "usage", "bundle",
     ]),
     ("Change the cluster", &[
         "scale", "resize", "apply", "drain", "cordon", "move", "coordinators", "volumes",

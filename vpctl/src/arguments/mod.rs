@@ -14,6 +14,7 @@ mod jobs;
 mod logs;
 mod recipes;
 mod streams;
+mod usage;
 mod users;
 
 use std::path::PathBuf;
@@ -41,6 +42,7 @@ pub use self::recipes::{RecipesArguments, RecipesCommand};
 pub use self::streams::{
     ExportArguments, StreamChanges, StreamRowsArguments, StreamsArguments, StreamsCommand,
 };
+pub use self::usage::UsageArguments;
 pub use self::users::UserCommand;
 
 const HELP_FOOTER: &str = "\
@@ -266,6 +268,8 @@ pub enum Command {
         #[command(subcommand)]
         command: BatchCommand,
     },
+    /// Add up CPU time, its price and storage, by day and owner
+    Usage(UsageArguments),
     /// Manage the recipes, which say what to make from a video
     Recipes(RecipesArguments),
     /// Manage your own Python functions, which recipes run over the frames

@@ -28,6 +28,7 @@ mod resize;
 mod snapshot;
 mod status;
 mod streams;
+mod usage;
 mod user;
 mod volumes;
 mod web_settings;
@@ -152,6 +153,7 @@ async fn dispatch(arguments: Arguments, context: &Context, screen: &Screen) -> E
         }
         Command::Jobs { command } => jobs::run(&context.store().await?, screen, command).await,
         Command::Batch { command } => batch::run(&context.store().await?, screen, command).await,
+        Command::Usage(arguments) => usage::run(&context.store().await?, screen, arguments).await,
         Command::Recipes(arguments) => recipes::run(context, screen, arguments).await,
         Command::Functions(arguments) => functions::run(context, screen, arguments).await,
         Command::Streams(arguments) => streams::run(context, screen, arguments).await,

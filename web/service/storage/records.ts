@@ -73,6 +73,8 @@ export interface Closed {
   failed_attempts?: FailedAttempt[];
   // The generation of the driver that wrote the record, or 0 if `ingest` wrote it.
   generation: number;
+  // The job has failed on an item that is neither video nor audio, so its batch ignores it.
+  is_ignored?: boolean;
   job: JobId;
   // A broadcast has this window until it is over.
   live?: Live | null;
@@ -155,6 +157,8 @@ export interface JobResult {
   failed_attempts?: FailedAttempt[];
   // The generation of the driver that wrote the record, or 0 if `ingest` wrote it.
   generation: number;
+  // The job has failed on an item that is neither video nor audio, so its batch ignores it.
+  is_ignored?: boolean;
   job: JobId;
   // A broadcast has this window until it is over.
   live?: Live | null;
@@ -256,6 +260,8 @@ export interface Plan {
   // The duration is unknown for a broadcast, and for an upload that is not probed yet.
   duration_s?: number | null;
   input: PlannedInput;
+  // The input is a single object in an operator's own bucket.
+  is_import?: boolean;
   job: JobId;
   // A recording or an export gets this once its segments are joined, if it has further outputs.
   joined?: Joined | null;

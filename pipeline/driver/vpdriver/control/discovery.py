@@ -89,8 +89,8 @@ class Discovery:
         self.has_batches = threading.Event()
         # This is when the latest successful listing began.
         self.listed_at = -math.inf
-        # This is when the plan of a batch's job was last found.
-        self.batch_planned_at = -math.inf
+        # This is when the plan of a batch's job was last found, or the refusal of any job.
+        self.ingested_at = -math.inf
 
     def prioritize(self, job_id: str) -> None:
         """Makes an open job the next one to be inspected, unless it is already queued."""
@@ -140,9 +140,17 @@ class Discovery:
             if await in_thread(self.store.exists, keys.refused(job_id)):
                 result = await self.registry.read_claim(job_id)
                 await in_thread(self.store.delete, keys.refused(job_id))
-                self.registry.totals["failed"] += 1
-                log("job ended", job=job_id, state="failed", reason=result and result.get("reason"))
+                self._count_refusal(job_id, result)
             self.refused_ids.remove(job_id)
+
+    def _count_refusal(self, job_id: str, result: JobResult | None) -> None:
+        state = "ignored" if result and result.get("is_ignored") else "failed"
+        self.registry.totals["failed"] += state == "failed"
+        log("job ended", job=job_id, state=state, reason=result and result.get("reason"))
+
+        self.ingested_at = self.loop.now
+        if self.registry.waits_for == "ingest":
+            self.registry.note_advance()
 
     def _is_settled(self) -> bool:
         """Whether a listing could only find new jobs, which Kafka announces anyway.
@@ -253,7 +261,7 @@ class Discovery:
 
     async def _is_in_advancing_batch(self, job_id: str) -> bool:
         """The jobs of all batches queue for `ingest`, which can take hours for a large window."""
-        is_advancing = not stalls.UNPLANNED.is_alarm(self.loop.now - self.batch_planned_at)
+        is_advancing = not stalls.UNPLANNED.is_alarm(self.loop.now - self.ingested_at)
         return is_advancing and await in_thread(self.store.exists, keys.reference(job_id))
 
     async def _load_job(self, job_id: str, claim: JobResult | None) -> Job | None:
@@ -281,7 +289,7 @@ class Discovery:
 
         job = UploadJob(plan, tasks, done, has_fallen_back, self.loop.now)
         if job.is_batch:
-            self.batch_planned_at = self.loop.now
+            self.ingested_at = self.loop.now
         if tasks["assemble"]["name"] in done:
             job.early_result = find_early_result(claim)
         return job

@@ -233,7 +233,7 @@ class Dispatcher:
         self.workers.cancel(attempt.group)
         self._remove_attempt(job, attempt, now)
         self.registry.entries[job.id].tracer.cancel_attempt(attempt)
-        self._count_cpu_time(attempt, None, now)
+        self._count_cpu_time(job, attempt, None, now)
 
     def _remove_attempt(self, job: Job, attempt: Attempt, now: float) -> None:
         job.running[attempt.task].remove(attempt)
@@ -258,7 +258,7 @@ class Dispatcher:
 
         self._remove_attempt(job, attempt, now)
         self.registry.entries[job.id].tracer.end_attempt(attempt, outcome, completion.elapsed_s)
-        self._count_cpu_time(attempt, outcome.get("cpu_s"), now)
+        self._count_cpu_time(job, attempt, outcome.get("cpu_s"), now)
         _log_outcome(attempt, outcome, completion.elapsed_s)
 
         state = outcome["state"]
@@ -292,12 +292,14 @@ class Dispatcher:
             was_alone=worker.shared_loss_at <= attempt.started_at,
         )
 
-    def _count_cpu_time(self, attempt: Attempt, reported_s: float | None, now: float) -> None:
-        job = self.registry.active_jobs.get(attempt.job_id)
-        if job and not job.counts_cpu_time:
-            return
-        cpu_s = attempt.estimate_cpu_s(now) if reported_s is None else reported_s
-        self.registry.entries[attempt.job_id].cpu_s += min(max(cpu_s, 0), MAX_ATTEMPT_CPU_S)
+    def _count_cpu_time(
+        self, job: Job, attempt: Attempt, reported_s: float | None, now: float
+    ) -> None:
+        claimed_s = attempt.estimate_cpu_s(now) if reported_s is None else reported_s
+        cpu_s = min(max(claimed_s, 0), MAX_ATTEMPT_CPU_S)
+        self.registry.usage.add(job.owner, cpu_s, now)
+        if job.counts_cpu_time:
+            self.registry.entries[job.id].cpu_s += cpu_s
 
     def _record_failure(self, attempt: Attempt, outcome: Outcome) -> None:
         self.registry.totals["attempts_failed"] += 1

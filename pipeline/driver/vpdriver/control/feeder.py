@@ -13,7 +13,7 @@ import math
 import threading
 import time
 import traceback
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 
 from vpdriver.common import events
@@ -81,7 +81,8 @@ def map_items[T](request: Callable[[int], T], numbers: Iterable[int]) -> list[T]
 
 
 def _find_miscount(progress: BatchProgress) -> str | None:
-    ended = progress["done"] + progress["failed"] + len(progress["cancelled_items"])
+    without_result = progress["failed"] + progress.get("ignored", 0)
+    ended = progress["done"] + without_result + len(progress["cancelled_items"])
     adds_up = ended + len(progress["open_items"]) == progress["next_item"]
     return None if adds_up else "its counts do not add up"
 
@@ -89,8 +90,10 @@ def _find_miscount(progress: BatchProgress) -> str | None:
 class Feeder:
     """Feeds all batches. It has its own thread, so that no task waits for its requests."""
 
-    def __init__(self, store: Store) -> None:
+    def __init__(self, store: Store, get_stalls: Callable[[], Mapping[str, str]] = dict) -> None:
+        """`get_stalls` says for each batch whose jobs get no core why that is."""
         self.store = store
+        self.get_stalls = get_stalls
         self.batches: dict[str, RunningBatch] = {}
 
     def run(self, has_batches: threading.Event, get_jobs_at_once: Callable[[], int]) -> None:
@@ -116,7 +119,7 @@ class Feeder:
         window = min(max(jobs_at_once * WINDOW_FACTOR, MIN_WINDOW), MAX_WINDOW)
         for batch in self.batches.values():
             try:
-                batch.step(markers, window, now)
+                batch.step(markers, window, self.get_stalls().get(batch.id), now)
             except Damaged as damage:
                 events.record("batch stopped by a damaged record", damage.key, damage.fault)
                 batch.abort()
@@ -145,7 +148,7 @@ class RunningBatch:
             return record
         raise Damaged(keys.batch(self.id), "it is missing")
 
-    def step(self, markers: set[str], window: int, now: float) -> None:
+    def step(self, markers: set[str], window: int, stall: str | None, now: float) -> None:
         """`markers` are the names in `open/`. Raises Damaged or Interrupted."""
         started_at = time.monotonic()
         if not self.is_cancelled and self.store.exists(keys.batch_cancel(self.id)):
@@ -156,6 +159,8 @@ class RunningBatch:
         progress = copy.deepcopy(stored)
         self._collect_results(progress, markers, now)
         self._fill_window(progress, window)
+        if stall != progress.get("stall"):
+            progress["stall"] = stall
 
         # The progress is written before the references, so that it knows every job.
         if progress != stored:
@@ -242,9 +247,12 @@ class RunningBatch:
             progress["consecutive_failures"] = 0
         elif result["state"] == "cancelled":
             progress["cancelled_items"].append(number)
+        elif result.get("is_ignored"):
+            progress["ignored"] = progress.get("ignored", 0) + 1
+            progress["ignored_bytes"] = progress.get("ignored_bytes", 0) + item["size"]
         else:
             progress["failed"] += 1
-            # What `ingest` refuses, such as a directory of documents, costs almost nothing.
+            # What `ingest` refuses, such as the files of a damaged card, costs almost nothing.
             if result["generation"] > 0:
                 progress["consecutive_failures"] += 1
 
@@ -256,7 +264,8 @@ class RunningBatch:
             name = self._get_item(number)["name"]
             reason = result.get("reason") or "The job has failed."
             failure = ItemFailure(name=name, job=result["job"], reason=reason)
-            self.store.put(keys.batch_failure(self.id, padded_number), to_json(failure))
+            build_key = keys.batch_ignored if result.get("is_ignored") else keys.batch_failure
+            self.store.put(build_key(self.id, padded_number), to_json(failure))
         elif result["state"] == "done" and warnings:
             name = self._get_item(number)["name"]
             record = ItemWarnings(name=name, job=result["job"], warnings=warnings)

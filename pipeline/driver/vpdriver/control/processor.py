@@ -11,7 +11,7 @@ import math
 import threading
 import traceback
 from collections import deque
-from collections.abc import Awaitable, Iterator
+from collections.abc import Awaitable, Iterator, Mapping
 
 from vpdriver.common import events
 from vpdriver.common.errors import Damaged, Fenced, Interrupted
@@ -39,6 +39,8 @@ CHECK_FENCE_EVERY_S = 30.0
 FROZEN_AFTER_S = 5.0
 # S3 counts as unavailable once a listing has taken this long.
 HUNG_LISTING_S = 15.0
+# A batch says why it waits once none of its planned jobs has had a core for this long.
+BATCH_STALLED_AFTER_S = 10.0
 # A job that cannot use workers at present still keeps one, such as a paused stream with tasks.
 MIN_WORK = Work(MIN_TASK_COST_S, tasks=1)
 
@@ -46,6 +48,7 @@ MIN_WORK = Work(MIN_TASK_COST_S, tasks=1)
 FENCE_CHECK = "fence check"
 LISTING = "listing of jobs"
 REFUSALS = "counting of refusals"
+USAGE = "saving of usage"
 
 
 class Processor:
@@ -77,6 +80,10 @@ class Processor:
         self.knows_all_jobs = False
         # So many jobs of batches fill all cores. Other threads may read this.
         self.batch_jobs_at_once = 0
+        # This says since when each batch has had tasks to run, but no core.
+        self.batches_stalled_since: dict[str, float] = {}
+        # This says why, once that has lasted. Other threads may read it.
+        self.batch_stalls: Mapping[str, str] = {}
         self.has_broadcast_on_air = False
 
     def announce_batch(self) -> None:
@@ -107,6 +114,7 @@ class Processor:
         self.supervisor.observe_workers(now)
         self._update_knows_all_jobs(now)
         self._update_batch_jobs_at_once()
+        self._update_batch_stalls(now)
         self._follow_broadcasts(now)
 
         if self.loop.can_start(FENCE_CHECK):
@@ -115,6 +123,10 @@ class Processor:
         for job_id in filter(self.loop.can_start, sorted(self.unreported_suspensions)):
             self.loop.start(job_id, self._report_suspension(job_id))
         self._discover_jobs(now)
+
+        usage = self.registry.usage
+        if usage.is_save_due(bool(self.registry.active_jobs), now) and self.loop.can_start(USAGE):
+            self.loop.start(USAGE, usage.save(now))
 
     def _check_fence_if_thawed(self, now: float) -> None:
         """A frozen driver has probably been replaced, so it waits for this one request."""
@@ -230,6 +242,27 @@ class Processor:
             self.batch_jobs_at_once = math.ceil(self.dispatcher.fleet.count_cores() / tasks_per_job)
         elif self.is_idle:
             self.batch_jobs_at_once = 0
+
+    def _update_batch_stalls(self, now: float) -> None:
+        waiting_ids = set()
+        running_ids = set()
+        for job in self.registry.active_jobs.values():
+            if batch := job.plan.get("batch"):
+                if job.running:
+                    running_ids.add(batch["id"])
+                elif job.pending and not job.consecutive_failures:
+                    waiting_ids.add(batch["id"])
+
+        self.batches_stalled_since = {
+            batch_id: self.batches_stalled_since.get(batch_id, now)
+            for batch_id in waiting_ids - running_ids
+        }
+        stall = stalls.QUEUED if self.supervisor.has_workers else stalls.NO_WORKER
+        self.batch_stalls = {
+            batch_id: stall.message
+            for batch_id, since in self.batches_stalled_since.items()
+            if now - since >= BATCH_STALLED_AFTER_S
+        }
 
     # Errors
 

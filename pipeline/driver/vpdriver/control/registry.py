@@ -18,6 +18,7 @@ from vpdriver.storage.records import ArchiveEnds, FailedAttempt, JobResult, Live
 
 from .event_loop import EventLoop, in_thread
 from .tracing import Tracer
+from .usage import Usage
 
 # A job's records on S3 are polled this often: for a cancellation, blocks, progress and its closing.
 POLL_EVERY_S = 5.0
@@ -96,6 +97,7 @@ class Registry:
         self.totals = dict.fromkeys(
             ("done", "failed", "cancelled", "attempts_done", "attempts_failed"), 0
         )
+        self.usage = Usage(store)
         self.advances = 0
         # This is when work last advanced, or when none was waiting.
         self.stalled_since = math.inf

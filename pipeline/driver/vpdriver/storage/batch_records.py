@@ -48,7 +48,7 @@ class BatchItem(TypedDict):
 
 
 # How far a batch is. An item before `next_item` is done, unless it is open, is cancelled or has
-# an `ItemFailure`.
+# an `ItemFailure`, by which it has failed or is ignored.
 @final
 class BatchProgress(TypedDict):
     cancelled_items: list[int]
@@ -59,12 +59,17 @@ class BatchProgress(TypedDict):
     done: int
     # The size of the items that are done.
     done_bytes: int
-    # The size of the items that are done, have failed or are cancelled.
+    # The size of the items that are done, have failed, or are ignored or cancelled.
     ended_bytes: int
     failed: int
+    # The number of items that have turned out to be neither video nor audio.
+    ignored: NotRequired[int]
+    ignored_bytes: NotRequired[int]
     # The number of the first item that has no job yet.
     next_item: int
     open_items: list[int]
+    # A sentence that says why none of the planned jobs gets a core, if that is so.
+    stall: NotRequired[str | None]
     updated_unix_ms: int
     # So many of the items that are done have an `ItemWarnings`.
     warned: int

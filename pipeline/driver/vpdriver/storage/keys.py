@@ -263,6 +263,11 @@ def batch_failure(batch: str, number: str) -> str:
     return f"batch-state/{batch}/failures/{number}"
 
 
+# Holds the `ItemFailure` of the item with this number, if that is neither video nor audio.
+def batch_ignored(batch: str, number: str) -> str:
+    return f"batch-state/{batch}/ignored/{number}"
+
+
 # Holds the `ItemWarnings` of the item with this number, if it has any.
 def batch_warnings(batch: str, number: str) -> str:
     return f"batch-state/{batch}/warnings/{number}"
@@ -286,6 +291,11 @@ def reference(job: str) -> str:
 # Holds the PNG with this SHA-256. It expires 90 days after it was last written.
 def watermark(owner: str, sha256: str) -> str:
     return f"watermarks/{owner}/{sha256}"
+
+
+# Holds each owner's seconds of CPU time, as one run of the driver has counted them on a day.
+def usage(day: str, run: str) -> str:
+    return f"usage/{day}/{run}"
 
 
 # Holds the tar archive with this SHA-256: the speech-to-text runtime or a model.

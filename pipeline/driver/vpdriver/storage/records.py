@@ -90,6 +90,8 @@ class JobResult(TypedDict):
     failed_attempts: NotRequired[list[FailedAttempt]]
     # The generation of the driver that wrote the record, or 0 if `ingest` wrote it.
     generation: int
+    # The job has failed on an item that is neither video nor audio, so its batch ignores it.
+    is_ignored: NotRequired[bool]
     job: JobId
     # A broadcast has this window until it is over.
     live: NotRequired[Live | None]
@@ -238,6 +240,8 @@ class Plan(TypedDict):
     # The duration is unknown for a broadcast, and for an upload that is not probed yet.
     duration_s: NotRequired[float | None]
     input: PlannedInput
+    # The input is a single object in an operator's own bucket.
+    is_import: NotRequired[bool]
     job: JobId
     # A recording or an export gets this once its segments are joined, if it has further outputs.
     joined: NotRequired[Joined | None]

@@ -1,6 +1,6 @@
 //! Ingests the references that stand for the items of a batch.
 
-use std::{fs, path::Path};
+use std::{fs, path::Path, process::Command};
 
 use vp_aws::lambdas::Response;
 use vp_ingest::ingest::Outcome;
@@ -43,6 +43,8 @@ pub async fn check_references(uploads: &Uploads, clip: &Path) {
     check_crashing_probe(uploads.clone(), build_reference(4, "a.mp4"), 1).await;
     check_crashing_probe(uploads.clone(), build_reference(5, "a.mp4"), 2).await;
 
+    Box::pin(check_other_files(uploads.clone(), build_reference(100, ""), clip)).await;
+
     store.put("archive", "a.mp4", "another video".into(), "video/mp4").await.unwrap();
     check_refusal(uploads, build_reference(3, "a.mp4"), "deleted or replaced").await;
 }
@@ -83,6 +85,76 @@ async fn check_tenants(uploads: &Uploads, reference: Reference) {
 
     let tenants: Vec<_> = uploads.lambda.probed.take().into_iter().map(|call| call.0).collect();
     assert!(tenants[0] == tenants[1] && tenants[0] != tenants[2], "{tenants:?}");
+}
+
+/// What a batch does with a file.
+#[derive(Debug, PartialEq)]
+enum Verdict {
+    Planned,
+    Failed,
+    Ignored,
+}
+
+/// Only what is neither video nor audio, by its name and by its content, is ignored.
+async fn check_other_files(mut uploads: Uploads, template: Reference, clip: &Path) {
+    let run = |command: &mut Command| {
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        output.stdout
+    };
+    let convert = |input: &Path, options: &[&str]| {
+        run(Command::new("ffmpeg").args(["-v", "error", "-i"]).arg(input).args(options).arg("-"))
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let cues = directory.path().join("a.srt");
+    fs::write(&cues, "1\n00:00:00,000 --> 00:00:01,000\nHello\n").unwrap();
+
+    let video = fs::read(clip).unwrap();
+    let photo = convert(clip, &["-frames:v", "1", "-f", "mjpeg"]);
+    let stream = convert(clip, &["-t", "2", "-c", "copy", "-f", "mpegts"]);
+    fs::write(directory.path().join("a.ts"), &stream).unwrap();
+    let archive = run(Command::new("tar").args(["-cf", "-", "a.ts"]).current_dir(&directory));
+    let subtitles = convert(&cues, &["-f", "matroska"]);
+    let heif = b"\0\0\0\x18ftypheix\0\0\0\0mif1heix".to_vec();
+    // Planning would leave a file of this size to a worker.
+    let large = vec![0; video.len() + 1];
+    uploads.settings.planning.scan_bytes = video.len() as u64;
+    let uploads = &uploads;
+
+    let files = [
+        ("VID_001.insv", video.clone(), Verdict::Planned, ""),
+        ("talk", video.clone(), Verdict::Planned, ""),
+        ("talk.rec", stream, Verdict::Planned, ""),
+        ("IMG_002.insp", photo.clone(), Verdict::Ignored, "a picture"),
+        ("IMG_003.HIF", heif, Verdict::Ignored, "HEIF"),
+        ("recording.conf", br#"{"items": []}"#.to_vec(), Verdict::Ignored, "not a video"),
+        ("zoomver.tag", b"1\n".to_vec(), Verdict::Ignored, "not a video"),
+        ("_SUCCESS", Vec::new(), Verdict::Ignored, "empty"),
+        ("exercises.tar", archive, Verdict::Ignored, "TAR"),
+        ("talk.mks", subtitles.clone(), Verdict::Ignored, "neither video nor audio"),
+        ("disk.img", large, Verdict::Ignored, "not a video"),
+        ("photo.mp4", photo, Verdict::Failed, "a picture"),
+        ("page.MOV", b"<html>404</html>".to_vec(), Verdict::Failed, "not a video"),
+        ("empty.mts", Vec::new(), Verdict::Failed, "empty"),
+        ("zeros.mp3", vec![0; 4096], Verdict::Failed, ""),
+        ("talk.mp4.part", video[..2000].to_vec(), Verdict::Failed, "index is missing"),
+        ("talk.mkv.part", subtitles[..300].to_vec(), Verdict::Failed, ""),
+    ];
+    for (number, (name, content, expected, cause)) in (template.item.number..).zip(files) {
+        let size = content.len() as u64;
+        let etag = uploads.store.put("archive", name, content.into(), "text/plain").await.unwrap();
+        let source = Upload { bucket: "archive".into(), key: name.into(), etag, size };
+        let item = BatchItem { number, name: name.into(), source, ..template.item.clone() };
+
+        let outcome = ingest_reference(uploads, Reference { item, ..template.clone() }, 1).await;
+        let mut verdict = Verdict::Planned;
+        if let Outcome::Refused { job, reason } = &outcome {
+            assert!(reason.contains(cause), "{name}: {reason}");
+            let result: JobResult = uploads.read(keys::result(job)).await;
+            verdict = if result.is_ignored { Verdict::Ignored } else { Verdict::Failed };
+        }
+        assert_eq!(verdict, expected, "{name}: {outcome:?}");
+    }
 }
 
 /// The attempt must not fail, because SQS would hold back the following items.

@@ -12,6 +12,7 @@
 
 mod channels;
 mod container_index;
+pub mod content;
 mod describe;
 pub mod ffprobe;
 pub mod index;

@@ -140,7 +140,7 @@ impl Estimate {
             estimate.sample_cpu_s += excerpt_s;
             entire_files_s.push(excerpt_s * factor);
 
-            if result.state == State::Failed {
+            if result.state == State::Failed && !result.is_ignored {
                 estimate.failures.push(SampleFailure {
                     name: stratum.representative.name.clone(),
                     reason: result.reason.clone().unwrap_or_default(),
@@ -196,5 +196,17 @@ mod tests {
             assert_eq!(times.map(|time| time.round() as u64), [sample_s, hours, margin_hours]);
             assert_eq!(failures.iter().map(|failure| failure.represents).sum::<usize>(), unpriced);
         }
+    }
+
+    #[test]
+    fn a_file_that_is_no_video_is_free_and_no_failure() {
+        let item = ListedItem { name: "a.zip".into(), etag: String::new(), size: 1 };
+        let refusal =
+            JobResult::before_plan(JobId::from_batch("b", 0), State::Failed, String::new());
+        let result = JobResult { is_ignored: true, ..refusal };
+
+        let measurement = Measurement { result, factor: 1.0 };
+        let estimate = Estimate::from_measurements(&stratify(&[item], 2), &[measurement]);
+        assert!(estimate.failures.is_empty() && !estimate.has_only_failures(), "{estimate:?}");
     }
 }

@@ -4,6 +4,7 @@
 
 mod estimate;
 mod filter;
+mod item_jobs;
 mod outcomes;
 mod pruning;
 mod records;
@@ -17,6 +18,7 @@ mod storage;
 
 pub use estimate::{Estimate, Sample, SampleFailure, Workers};
 pub use filter::Filter;
+pub use item_jobs::{ItemJob, list_jobs};
 pub use outcomes::SourceState;
 pub use pruning::{Pruned, prune};
 pub use records::*;

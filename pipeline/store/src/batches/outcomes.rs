@@ -28,6 +28,8 @@ pub struct Outcomes {
     pub progress: BatchProgress,
     /// The key of each `ItemFailure`, by its item's number.
     pub failure_keys: BTreeMap<u64, String>,
+    /// The same for the items that are neither video nor audio.
+    pub ignored_keys: BTreeMap<u64, String>,
     /// The key of each `ItemWarnings`, by its item's number.
     pub warning_keys: BTreeMap<u64, String>,
 }
@@ -38,14 +40,18 @@ impl Outcomes {
         let progress = storage::read_progress(store, &batch.id).await?;
         let failures_prefix = keys::batch_failure(&batch.id, "");
         let failure_keys = list_numbered(store, &failures_prefix, progress.failed).await?;
+        let ignored_prefix = keys::batch_ignored(&batch.id, "");
+        let ignored_keys = list_numbered(store, &ignored_prefix, progress.ignored).await?;
         let warnings_prefix = keys::batch_warnings(&batch.id, "");
         let warning_keys = list_numbered(store, &warnings_prefix, progress.warned).await?;
-        Ok(Self { progress, failure_keys, warning_keys })
+        Ok(Self { progress, failure_keys, ignored_keys, warning_keys })
     }
 
     pub fn state(&self, number: u64) -> SourceState {
         if self.failure_keys.contains_key(&number) {
             SourceState::Failed
+        } else if self.ignored_keys.contains_key(&number) {
+            SourceState::Ignored
         } else if number >= self.progress.next_item {
             SourceState::Waiting
         } else if self.progress.open_items.contains(&number) {

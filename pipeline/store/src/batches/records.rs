@@ -8,6 +8,8 @@ use vp_media::model::warning::Warning;
 
 /// Each page of items or of [`Omitted`] objects but the last has this many.
 pub const ITEMS_PER_PAGE: u64 = 1000;
+/// A source may hold this many objects, because `vpctl` keeps all their names in memory.
+pub const MAX_OBJECTS: usize = 1_000_000;
 /// A batch stops after this many jobs in a row have failed on workers, because a fault that affects
 /// all of them would otherwise cost as much as the whole batch.
 pub const MAX_CONSECUTIVE_FAILURES: u64 = 100;
@@ -55,7 +57,7 @@ pub struct ItemPage {
 }
 
 /// How far a batch is. An item before `next_item` is done, unless it is open, is cancelled or has
-/// an `ItemFailure`.
+/// an `ItemFailure`, by which it has failed or is ignored.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct BatchProgress {
     /// The number of the first item that has no job yet.
@@ -66,14 +68,22 @@ pub struct BatchProgress {
     /// So many of the items that are done have an `ItemWarnings`.
     pub warned: u64,
     pub failed: u64,
+    /// The number of items that have turned out to be neither video nor audio.
+    #[serde(default)]
+    pub ignored: u64,
+    #[serde(default)]
+    pub ignored_bytes: u64,
     /// The number of jobs that have failed on workers since the last one that is done.
     pub consecutive_failures: u64,
     /// The size of the items that are done.
     pub done_bytes: u64,
-    /// The size of the items that are done, have failed or are cancelled.
+    /// The size of the items that are done, have failed, or are ignored or cancelled.
     pub ended_bytes: u64,
     /// The CPU time of the jobs that have ended.
     pub cpu_s: f64,
+    /// A sentence that says why none of the planned jobs gets a core, if that is so.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stall: Option<String>,
     pub updated_unix_ms: u64,
 }
 
@@ -100,6 +110,9 @@ pub struct Omitted {
     pub name: String,
     pub size: u64,
     pub cause: Cause,
+    /// What an earlier batch has found the object to be, if its name does not say so.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
     /// The job that has delivered the object.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<String>,

@@ -36,6 +36,7 @@ pub async fn read_report(store: &Store, id: &str) -> Result<Listing<ReportLine>,
     let batch: Batch = storage::require(store, &keys::batch(id)).await?;
     let outcomes = Outcomes::read(store, &batch).await?;
     let mut failures = read_numbered::<ItemFailure>(store, &outcomes.failure_keys).await?;
+    failures.append(&mut read_numbered(store, &outcomes.ignored_keys).await?);
     let mut warned = read_numbered::<ItemWarnings>(store, &outcomes.warning_keys).await?;
 
     let mut report = Listing::default();
@@ -84,16 +85,17 @@ impl ReportLine {
     }
 
     fn omit(batch: &Batch, object: Omitted) -> Self {
-        let Omitted { name, size, cause, job, warnings } = object;
-        let reason = match cause {
+        let Omitted { name, size, cause, reason, job, warnings } = object;
+        let explanation = match cause {
             Cause::Delivered => None,
             Cause::Hidden => Some("The file or its directory is hidden."),
             Cause::Sidecar => Some("The file is a sidecar."),
             Cause::Excluded => Some("The file is left out by --include or --exclude."),
         };
+        let reason = reason.or_else(|| explanation.map(str::to_owned));
         let state = if reason.is_some() { SourceState::Ignored } else { SourceState::Skipped };
         let line = Self::new(batch, &name, size, state);
-        Self { job, reason: reason.map(str::to_owned), warnings, ..line }
+        Self { job, reason, warnings, ..line }
     }
 }
 

@@ -1,7 +1,8 @@
 //! Selects the objects that a new batch has to transcode.
 //!
 //! An object is skipped if the last job that could write to its directory has delivered the same
-//! version with the same recipe, and if that directory still exists.
+//! version with the same recipe, and if that directory still exists. It is ignored if that job has
+//! found the same version to be neither video nor audio.
 
 use std::collections::HashMap;
 
@@ -13,7 +14,7 @@ use vp_media::model::warning::WarningCode;
 
 use super::filter::Filter;
 use super::outcomes::{Outcomes, SourceState};
-use super::records::{Batch, Cause, ItemWarnings, ListedItem, Omitted};
+use super::records::{Batch, Cause, ItemFailure, ItemWarnings, ListedItem, Omitted};
 use super::retrieval;
 use super::storage::{self, CONCURRENT_REQUESTS};
 use crate::error::Error;
@@ -52,7 +53,14 @@ impl Candidate {
 
     fn omit(&self, cause: Cause) -> Omitted {
         let ListedItem { name, size, .. } = &self.item;
-        Omitted { name: name.clone(), size: *size, cause, job: None, warnings: Vec::new() }
+        Omitted {
+            name: name.clone(),
+            size: *size,
+            cause,
+            reason: None,
+            job: None,
+            warnings: Vec::new(),
+        }
     }
 }
 
@@ -74,6 +82,7 @@ struct LastJob<'a> {
     /// A job that is not done may still have replaced some of the files.
     state: SourceState,
     warnings_key: Option<String>,
+    ignored_key: Option<String>,
 }
 
 impl LastJob<'_> {
@@ -86,6 +95,10 @@ impl LastJob<'_> {
         self.state == SourceState::Done
             && self.has_same_content(item)
             && vp_jobs::recipe::satisfies(&self.batch.recipe_fingerprint, &draft.recipe_fingerprint)
+    }
+
+    fn has_ignored(&self, item: &ListedItem) -> bool {
+        self.state == SourceState::Ignored && self.has_same_content(item)
     }
 
     /// Whether `item` is neither a new version of this job's source, nor a copy of it.
@@ -104,6 +117,7 @@ pub async fn select(
     draft: &Batch,
     earlier: &[Batch],
     filter: &Filter,
+    max_objects: usize,
 ) -> Result<Selection, Error> {
     let mut history = History::new();
     for batch in earlier.iter().filter(|batch| batch.destination.overlaps(&draft.destination)) {
@@ -112,9 +126,9 @@ pub async fn select(
     }
 
     let mut selection = Selection::default();
-    let mut delivered = Vec::new();
+    let mut unchanged = Vec::new();
     let mut failed = Vec::new();
-    for candidate in list_source(store, &draft.source).await? {
+    for candidate in list_source(store, &draft.source, max_objects).await? {
         let item = &candidate.item;
         if let Some(cause) = filter.find_cause(&item.name) {
             selection.omitted.push(candidate.omit(cause));
@@ -123,7 +137,9 @@ pub async fn select(
 
         let directory = draft.destination.join(&item.name);
         match history.get(&directory.prefix) {
-            Some(job) if job.has_delivered(draft, item) => delivered.push((candidate, job)),
+            Some(job) if job.has_delivered(draft, item) || job.has_ignored(item) => {
+                unchanged.push((candidate, job));
+            }
             Some(job) if job.has_other_video(draft, item) => {
                 require_empty(store, &directory, job).await?;
                 selection.add_item(candidate);
@@ -135,10 +151,12 @@ pub async fn select(
         }
     }
 
-    let checks = stream::iter(&delivered)
-        .map(|(candidate, job)| skip_if_results_exist(store, &draft.destination, candidate, job));
+    let checks = stream::iter(&unchanged).map(async |(candidate, job)| match &job.ignored_key {
+        Some(key) => ignore_again(store, candidate, key).await,
+        None => skip_if_results_exist(store, &draft.destination, candidate, job).await,
+    });
     let skips: Vec<_> = checks.buffered(CONCURRENT_REQUESTS).try_collect().await?;
-    for ((candidate, _), skip) in delivered.into_iter().zip(skips) {
+    for ((candidate, _), skip) in unchanged.into_iter().zip(skips) {
         match skip {
             Some(skipped) => selection.omitted.push(skipped),
             None => selection.add_item(candidate),
@@ -175,9 +193,22 @@ async fn is_empty(store: &Store, directory: &Location) -> Result<bool, StoreErro
     Ok(store.objects.list_first(&directory.bucket, &directory.prefix, 1).await?.is_empty())
 }
 
-async fn list_source(store: &Store, source: &Location) -> Result<Vec<Candidate>, Error> {
+async fn list_source(
+    store: &Store,
+    source: &Location,
+    max_objects: usize,
+) -> Result<Vec<Candidate>, Error> {
+    let Location { bucket, prefix } = source;
+    let objects = store.objects.list_with_restores(bucket, prefix, max_objects + 1).await?;
+    if objects.len() > max_objects {
+        return Err(Error::refused(
+            format!("{source} holds more than {max_objects} objects, which is a batch's limit"),
+            "start one batch for each of its directories, and add the directory to --to as well",
+        ));
+    }
+
     let mut candidates = Vec::new();
-    for object in store.objects.list_with_restores(&source.bucket, &source.prefix).await? {
+    for object in objects {
         // S3's console stores a directory as an empty object.
         let is_directory = object.key.ends_with('/') && object.size == 0;
         if !is_directory && let Some(name) = object.key.strip_prefix(&source.prefix) {
@@ -201,7 +232,9 @@ async fn read_jobs<'a>(store: &Store, batch: &'a Batch) -> Result<History<'a>, S
         let directory = batch.destination.join(&item.name);
         let state = outcomes.state(number);
         let warnings_key = outcomes.warning_keys.get(&number).cloned();
-        history.insert(directory.prefix, LastJob { batch, number, item, state, warnings_key });
+        let ignored_key = outcomes.ignored_keys.get(&number).cloned();
+        let job = LastJob { batch, number, item, state, warnings_key, ignored_key };
+        history.insert(directory.prefix, job);
     }
     Ok(history)
 }
@@ -212,6 +245,17 @@ pub fn advise_on_damage(id: &str, error: StoreError) -> Error {
     }
     let advice = format!("`vpctl batch delete {id}` makes vp forget what that batch has done");
     Error::refused(error.to_string(), advice)
+}
+
+/// Copies the reason from the record with this key. If that is damaged, the file is tried again.
+async fn ignore_again(
+    store: &Store,
+    candidate: &Candidate,
+    key: &str,
+) -> Result<Option<Omitted>, Error> {
+    let record = store.objects.read_intact::<ItemFailure>(&store.results, key).await?;
+    Ok(record
+        .map(|record| Omitted { reason: Some(record.reason), ..candidate.omit(Cause::Sidecar) }))
 }
 
 /// Asks for each directory separately, because the destination may hold far more than the results.

@@ -5,7 +5,7 @@ use vp_jobs::location::{BatchAccess, Location};
 use vp_jobs::recipe::fingerprint;
 
 use super::filter::Filter;
-use super::records::Batch;
+use super::records::{Batch, MAX_OBJECTS};
 use super::selection::{self, Selection, advise_on_damage};
 use super::status::{self, BatchState, Status};
 use super::storage;
@@ -18,6 +18,8 @@ use crate::store::{ClusterStore, Store};
 pub struct Draft {
     pub batch: Batch,
     pub selection: Selection,
+    /// A source with more objects is refused.
+    pub max_objects: usize,
     /// What these earlier batches have done is ignored.
     pub damaged: Vec<Damaged>,
     /// The batches that have used the same directories, oldest first.
@@ -42,12 +44,19 @@ impl Draft {
             protect_source(other, destination)?;
             require_ended(store, other, &progress).await?;
         }
-        Ok(Self { batch, selection: Selection::default(), damaged, earlier })
+        Ok(Self {
+            batch,
+            selection: Selection::default(),
+            max_objects: MAX_OBJECTS,
+            damaged,
+            earlier,
+        })
     }
 
     /// Lists the source, and sets aside what is ignored or what earlier batches have delivered.
     pub async fn select_items(&mut self, store: &Store, filter: &Filter) -> Result<(), Error> {
-        self.selection = selection::select(store, &self.batch, &self.earlier, filter).await?;
+        let Self { batch, earlier, max_objects, .. } = &*self;
+        self.selection = selection::select(store, batch, earlier, filter, *max_objects).await?;
         Ok(())
     }
 

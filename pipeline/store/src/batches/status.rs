@@ -12,13 +12,14 @@ use vp_media::model::warning::Warning;
 
 use super::records::{Batch, BatchProgress, ItemFailure, ItemWarnings, MAX_CONSECUTIVE_FAILURES};
 use super::storage::{self, CONCURRENT_REQUESTS};
-use crate::jobs;
+use crate::jobs::{self, Job, JobState};
 use crate::listing::{Damaged, Listing};
 use crate::store::Store;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A batch that has not changed for this long is shown with what it waits for.
 const WAITING_AFTER_MS: u64 = 15_000;
+const WAITING_FOR_DRIVER: &str = "Waiting for the driver; see `vpctl status`.";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -109,16 +110,16 @@ impl Status {
             source: batch.source.to_string(),
             destination: batch.destination.to_string(),
             recipe: batch.recipe.clone(),
-            total: batch.item_count,
+            total: batch.item_count.saturating_sub(progress.ignored),
             done: progress.done,
             failed: progress.failed,
             cancelled: progress.cancelled_items.len() as u64,
             open: progress.open_items.len() as u64,
             waiting: batch.item_count.saturating_sub(progress.next_item),
             skipped: batch.skipped,
-            ignored: batch.ignored,
+            ignored: batch.ignored + progress.ignored,
             warned: progress.warned + batch.skipped_warned,
-            bytes: batch.bytes,
+            bytes: batch.bytes.saturating_sub(progress.ignored_bytes),
             done_bytes: progress.done_bytes,
             cpu_s: progress.cpu_s,
             estimated_cpu_s: batch.estimated_cpu_s,
@@ -201,8 +202,9 @@ pub async fn read(store: &Store, batch: &Batch, limit: usize) -> Result<Status, 
     status.damaged = [failures.damaged, warnings.damaged].concat();
 
     let changed_unix_ms = progress.updated_unix_ms.max(batch.started_unix_ms);
-    if is_open && unix_ms().saturating_sub(changed_unix_ms) > WAITING_AFTER_MS {
-        status.reason = Box::pin(explain_wait(store, batch, &progress)).await?;
+    let is_unchanged = unix_ms().saturating_sub(changed_unix_ms) > WAITING_AFTER_MS;
+    if is_open && (is_unchanged || progress.stall.is_some()) {
+        status.reason = Some(Box::pin(explain_wait(store, batch, &progress)).await?);
     }
     Ok(status)
 }
@@ -238,12 +240,30 @@ async fn explain_wait(
     store: &Store,
     batch: &Batch,
     progress: &BatchProgress,
-) -> Result<Option<String>, StoreError> {
+) -> Result<String, StoreError> {
     let Some(oldest) = progress.open_items.first() else {
-        return Ok(Some("Waiting for the driver; see `vpctl status`.".to_owned()));
+        return Ok(WAITING_FOR_DRIVER.to_owned());
     };
     let job = jobs::read(store, &JobId::from_batch(&batch.id, *oldest)).await?;
-    Ok(if job.is_finished() { None } else { job.reason })
+
+    // The reason of a job that has ended is about its result.
+    let has_result = job.is_finished() || job.state == JobState::Closing;
+    let job_reason = job.reason.clone().filter(|_| !has_result);
+    Ok(job_reason.or_else(|| progress.stall.clone()).unwrap_or_else(|| describe_next_step(&job)))
+}
+
+fn describe_next_step(job: &Job) -> String {
+    let name = job.file.as_deref().unwrap_or("the next file").replace(char::is_control, " ");
+    match job.state {
+        JobState::Uploaded => format!("Waiting for the Lambda `ingest` to probe {name}."),
+        JobState::Processing => {
+            format!("Waiting for the workers to finish {name} (job {}).", job.job)
+        }
+        JobState::Closing => format!("Waiting for the Lambda `publish` to close job {}.", job.job),
+        JobState::Queued | JobState::Done | JobState::Failed | JobState::Cancelled => {
+            WAITING_FOR_DRIVER.to_owned()
+        }
+    }
 }
 
 fn explain_stop(progress: &BatchProgress) -> String {

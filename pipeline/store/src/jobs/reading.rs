@@ -1,6 +1,7 @@
 //! Finds jobs and reads their records. A damaged record is noted in its job, and is no error.
 
 use futures::{StreamExt, TryStreamExt, stream};
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use vp_aws::s3::{Listed, ObjectStore, StoreError};
 use vp_jobs::input::Upload;
@@ -13,9 +14,23 @@ use crate::{Damaged, Error, Listing, Store, status};
 
 pub(crate) const CONCURRENT_REQUESTS: usize = 16;
 
+/// The part of a batch's progress in which the driver says once what all of its jobs wait for.
+#[derive(Deserialize)]
+struct BatchStall {
+    stall: Option<String>,
+}
+
 /// Reads all records of a job.
 pub async fn read(store: &Store, id: &JobId) -> Result<Job, StoreError> {
     let mut job = read_without_status(store, id).await?;
+    if job.state == JobState::Processing
+        && job.reason.is_none()
+        && let Some(batch) = &job.batch
+    {
+        let key = keys::batch_progress(batch);
+        let progress = store.objects.read_intact::<BatchStall>(&store.results, &key).await?;
+        job.reason = progress.and_then(|progress| progress.stall);
+    }
     explain_waiting(store, std::slice::from_mut(&mut job)).await;
     Ok(job)
 }

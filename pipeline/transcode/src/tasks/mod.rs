@@ -38,7 +38,7 @@ impl Transcoder {
     /// Runs a task. If the future is dropped, ffmpeg is killed and the temporary files are deleted.
     pub async fn run(&self, request: &Request) -> Outcome {
         let started_at = Instant::now();
-        let is_foreign = request.plan.destination.is_some();
+        let is_foreign = request.plan.is_foreign();
         let result =
             self.try_run(request).await.map_err(|failure| failure.resolve_refusal(is_foreign));
 

@@ -26,7 +26,7 @@ const UNRECORDED: &[&str] = &[
     "alarms runbook", "audit", "bundle", "captions show", "cloud diff", "cloud status",
     "cloud template", "completion", "events", "explain", "jobs list", "jobs show", "jobs trace",
     "logs", "nodes", "plan", "recipes list", "recipes schema", "recipes show", "roles",
-    "snapshot inspect", "status", "streams list", "user list",
+    "snapshot inspect", "status", "streams list", "usage", "user list",
     "batch list", "batch report", "batch show", "coordinators list", "functions list",
     // The coordinators record these.
     "alarms test", "apply", "brake", "cordon", "drain", "gone", "move", "repair", "reset", "resize",

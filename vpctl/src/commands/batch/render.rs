@@ -57,7 +57,7 @@ fn format_counts(status: &Status) -> String {
 }
 
 pub fn describe_ignored(count: u64) -> String {
-    format!("{count}, which are sidecars, hidden or excluded")
+    format!("{count}, which are no videos, hidden or excluded")
 }
 
 fn format_time_left(status: &Status) -> Option<String> {

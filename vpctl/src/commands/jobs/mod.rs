@@ -15,8 +15,8 @@ use serde_json::json;
 use vp_common::clock::unix_ms;
 use vp_jobs::JobId;
 use vp_store::jobs::{self, Changes, Job, JobState};
-use vp_store::search::{Filter, search};
-use vp_store::{ClusterStore, Store};
+use vp_store::search::{Filter, SearchState, search};
+use vp_store::{ClusterStore, Store, batches};
 use vp_trace::{TraceStore, otlp};
 
 use self::download::download;
@@ -135,10 +135,23 @@ async fn list(store: &Store, screen: &Screen, arguments: JobsListArguments) -> E
 
     let listing = search(store, &filter, limit).await?;
     screen.report_damaged(&listing.damaged);
+    if filter.state == Some(SearchState::Failed) && filter.batch.is_none() {
+        mention_failures_of_batches(store, screen).await;
+    }
     if listing.records.is_empty() && filter != Filter::default() {
         return view::show(screen, &listing.records, "no job matches\n");
     }
     view::show(screen, &listing.records, &render_list(&listing.records, screen, unix_ms()))
+}
+
+/// Errors are ignored, because the list is complete without this.
+async fn mention_failures_of_batches(store: &Store, screen: &Screen) {
+    let statuses = batches::list(store).await.unwrap_or_default().records;
+    if let Some(batches::Status { batch, .. }) = statuses.iter().find(|status| status.failed > 0) {
+        screen.note(&format!(
+            "batches have failures too: `vpctl jobs list --state failed --batch {batch}`"
+        ));
+    }
 }
 
 async fn cancel(store: &Store, screen: &Screen, job: &Job) -> Exit {

@@ -170,6 +170,9 @@ export const keys = {
   // Holds the `ItemFailure` of the item with this number.
   batch_failure: (batch: string, number: string) =>
     `batch-state/${batch}/failures/${number}`,
+  // Holds the `ItemFailure` of the item with this number, if that is neither video nor audio.
+  batch_ignored: (batch: string, number: string) =>
+    `batch-state/${batch}/ignored/${number}`,
   // Holds the `ItemWarnings` of the item with this number, if it has any.
   batch_warnings: (batch: string, number: string) =>
     `batch-state/${batch}/warnings/${number}`,
@@ -185,6 +188,9 @@ export const keys = {
   // Holds the PNG with this SHA-256. It expires 90 days after it was last written.
   watermark: (owner: string, sha256: string) =>
     `watermarks/${owner}/${sha256}`,
+  // Holds each owner's seconds of CPU time, as one run of the driver has counted them on a day.
+  usage: (day: string, run: string) =>
+    `usage/${day}/${run}`,
   // Holds the tar archive with this SHA-256: the speech-to-text runtime or a model.
   speech_archive: (sha256: string) =>
     `captions/${sha256}`,
