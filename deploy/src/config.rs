@@ -7,11 +7,14 @@ use ipnet::Ipv4Net;
 use schemars::{JsonSchema, Schema};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde_json::{Value, json};
 use serde_saphyr::Spanned;
 use vp_aws::ec2::Launch;
 use vp_catalogue::CatalogueError;
+use vp_cluster::instance_types::{MAX_WORKER_TYPES, UnusableType};
 use vp_cluster::{Group, GroupSpec, Rejection, SpecError};
 use vp_common::user_data::{Count, GroupFile, SpecFile};
+use vp_input::yaml::{add_pasting_trace, read_or_default, read_seconds};
 use vp_jobs::location::BatchAccess;
 
 use crate::names::Names;
@@ -48,6 +51,7 @@ pub struct Config {
     /// The AWS region. It must offer all instance types of the cluster in three zones.
     pub region: String,
     /// The instance type and size of each group of instances.
+    #[serde(deserialize_with = "read_or_default")]
     groups: Groups,
     /// The smallest allowed ZooKeeper ensemble. It must not exceed the size of `core`.
     zookeeper_min_nodes: u32,
@@ -58,6 +62,7 @@ pub struct Config {
     /// Your own roles, and other counts for shipped ones, as in the [spec](spec.md), such as
     /// `{status-page: {pref: 1}, kafka: {min: 3, pref: 5}}`.
     #[schemars(with = "Option<serde_json::Value>", skip_serializing)]
+    #[serde(deserialize_with = "read_or_default")]
     roles: BTreeMap<String, Count>,
     /// A list of up to five CIDR blocks that may reach the web app and the APIs, such as
     /// `[192.0.2.7/32, 198.51.100.0/24]`. It must cover the public address of the computer that
@@ -93,12 +98,15 @@ pub struct Config {
     pub live_domain: Option<String>,
     /// Up to five prefixes that batches may read, such as `[s3://archive/2019/]`. Their buckets
     /// must be in the cluster's account and region.
+    #[serde(deserialize_with = "read_or_default")]
     batch_sources: Vec<String>,
     /// Up to five prefixes to which batches may deliver, such as `[s3://site/video/]`. None may
     /// overlap a source.
+    #[serde(deserialize_with = "read_or_default")]
     batch_destinations: Vec<String>,
     /// The ARNs of up to five KMS keys that encrypt the sources or destinations of batches. The
     /// cluster can use them only through S3.
+    #[serde(deserialize_with = "read_or_default")]
     pub batch_kms_keys: Vec<String>,
 }
 
@@ -106,14 +114,17 @@ pub struct Config {
 #[serde(deny_unknown_fields, default)]
 struct Groups {
     /// The three coordinators, one in each zone.
+    #[serde(deserialize_with = "read_or_default")]
     coordinators: Coordinators,
     /// The nodes for Kafka, ZooKeeper, Kubernetes and the web app. Their number is fixed, so `min`
     /// and `max` must be equal, and at least 3.
     #[schemars(extend("default" = {"type": CORE_TYPE, "min": CORE_NODES, "max": CORE_NODES}))]
+    #[serde(deserialize_with = "read_or_default")]
     core: NodeGroup,
     /// The nodes that transcode. Their number follows the waiting work. Where the default type is
     /// not offered in three zones, it is `c6i.large`.
     #[schemars(extend("default" = {"type": WORKERS_TYPE, "min": MIN_WORKERS, "max": MAX_WORKERS}))]
+    #[serde(deserialize_with = "read_or_default")]
     workers: NodeGroup,
 }
 
@@ -140,12 +151,15 @@ struct NodeGroup {
     spot: bool,
     /// The workers get enough cores to finish the waiting work in this many seconds.
     #[schemars(extend("default" = GroupSpec::DEFAULT_TARGET_S))]
+    #[serde(deserialize_with = "read_seconds")]
     target_s: Option<u32>,
     /// A worker leaves after it has not been needed for this many seconds.
     #[schemars(extend("default" = GroupSpec::DEFAULT_IDLE_S))]
+    #[serde(deserialize_with = "read_seconds")]
     idle_s: Option<u32>,
     /// How many seconds an instance may take to join, and a job to finish its next task.
     #[schemars(extend("default" = GroupSpec::DEFAULT_TIMEOUT_S))]
+    #[serde(deserialize_with = "read_seconds")]
     timeout_s: Option<u32>,
 }
 
@@ -216,12 +230,12 @@ type Positions = BTreeMap<String, Spanned<IgnoredAny>>;
 
 #[derive(Deserialize)]
 struct GroupPositions {
-    groups: BTreeMap<String, Positions>,
+    groups: BTreeMap<String, Option<Positions>>,
 }
 
 impl Config {
-    /// Parses and validates the text of `config.yaml`. Instance types are checked later, because
-    /// only EC2 knows them.
+    /// Parses and validates the text of `config.yaml`. Only EC2 knows which instance types exist,
+    /// so that is checked later.
     ///
     /// # Errors
     /// Returns a sentence about the first wrong value, which begins with its line number.
@@ -237,7 +251,7 @@ impl Config {
     /// `region` or `groups.core.min`.
     pub fn describe_problem(text: &str, key: &str, problem: &str) -> String {
         match find_line(text, key) {
-            Some(line) => format!("line {line}: {key}: {problem}"),
+            Some(line) => add_pasting_trace(format!("line {line}: {key}: {problem}"), text, line),
             None => format!("{key}: {problem}"),
         }
     }
@@ -246,27 +260,59 @@ impl Config {
         Names::validate(&self.name).map_err(|advice| InvalidValue { key: "name", advice })?;
 
         let is_region = self.region.split('-').count() == 3
+            && self.region.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
             && self.region.ends_with(|last: char| last.is_ascii_digit());
-        require(is_region, "region", "write a region such as eu-west-1")?;
+        require(
+            is_region,
+            "region",
+            "write a region such as eu-west-1, in lower case and without a zone",
+        )?;
 
+        self.validate_instance_types()?;
         self.validate_group_sizes()?;
         self.validate_spec()?;
         self.validate_operators()?;
         self.validate_live_domain()?;
         self.validate_batch_access()?;
 
+        let is_in_home = self.ssh_path.as_ref().is_some_and(|path| path.starts_with("~"));
+        require(!is_in_home, "ssh_path", "~ is not expanded; write a path relative to this file")?;
         let is_arn = self.certificate.as_ref().is_none_or(|arn| arn.starts_with("arn:aws:acm:"));
         require(is_arn, "certificate", "write the ARN of a certificate in ACM")?;
-        let is_address = |text: &str| text.split('@').count() == 2 && !text.contains([' ', ',']);
+        let is_address = |text: &str| {
+            text.split('@').count() == 2
+                && text.chars().all(|c| c.is_ascii_graphic() && !",;<>".contains(c))
+        };
         let is_email = self.alarm_email.as_deref().is_none_or(is_address);
         require(is_email, "alarm_email", "write one address, such as ops@example.org")?;
-        let is_role_name = self.iam_role.as_ref().is_none_or(|name| !name.contains([':', '/']));
+        let is_role_name = self.iam_role.as_ref().is_none_or(|name| {
+            name.chars().all(|c| c.is_ascii_alphanumeric() || "+=,.@_-".contains(c))
+        });
         require(is_role_name, "iam_role", "write the role's name, not its ARN")?;
 
         require(self.network().is_some(), "network", "write two numbers, such as \"10.20\"")?;
         require((2000..=60_000).contains(&self.lease_ms), "lease_ms", "2000 to 60000 are allowed")?;
         // An upload must fit into the 2 GiB that a partition keeps (roles/kafka).
         require(self.kafka_max_mb <= 1000, "kafka_max_mb", "0 to 1000 are allowed")
+    }
+
+    fn validate_instance_types(&self) -> Result<(), InvalidValue> {
+        let is_type = |name: &str| {
+            name.contains('.')
+                && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-'))
+        };
+        let groups = [
+            ("groups.coordinators.type", 1),
+            ("groups.core.type", 1),
+            ("groups.workers.type", MAX_WORKER_TYPES),
+        ];
+        for ((key, max_types), names) in groups.into_iter().zip(self.instance_types()) {
+            let is_counted = !names.is_empty() && names.split(',').count() <= max_types;
+            require(is_counted, key, &UnusableType::Count.to_string())?;
+            let advice = "write a type in lower case, such as t3.medium, and several in brackets";
+            require(names.split(',').all(is_type), key, advice)?;
+        }
+        Ok(())
     }
 
     fn validate_group_sizes(&self) -> Result<(), InvalidValue> {
@@ -375,6 +421,36 @@ impl Config {
         }
     }
 
+    /// Returns each key with the value that applies, so that an operator sees how it was read.
+    pub fn list_values(&self) -> Vec<(&'static str, Value)> {
+        let [coordinators_type, ..] = self.instance_types();
+        vec![
+            ("name", json!(self.name)),
+            ("region", json!(self.region)),
+            ("groups.coordinators", json!({"type": coordinators_type})),
+            ("groups.core", json!(self.core())),
+            ("groups.workers", json!(self.workers())),
+            ("zookeeper_min_nodes", json!(self.zookeeper_min_nodes)),
+            ("zookeeper_pref_nodes", json!(self.zookeeper_pref_nodes)),
+            ("zookeeper_max_nodes", json!(self.zookeeper_max_nodes)),
+            ("roles", json!(self.roles)),
+            ("operators", json!(self.operators)),
+            ("certificate", json!(self.certificate)),
+            ("alarm_email", json!(self.alarm_email)),
+            ("iam_role", json!(self.iam_role)),
+            ("ssh_path", json!(self.ssh_path)),
+            ("network", json!(self.network)),
+            ("lease_ms", json!(self.lease_ms)),
+            ("kubernetes", json!(self.kubernetes)),
+            ("kafka_max_mb", json!(self.kafka_max_mb)),
+            ("live", json!(self.live)),
+            ("live_domain", json!(self.live_domain)),
+            ("batch_sources", json!(self.batch_sources)),
+            ("batch_destinations", json!(self.batch_destinations)),
+            ("batch_kms_keys", json!(self.batch_kms_keys)),
+        ]
+    }
+
     /// Returns the first two bytes of all private addresses, or `None` if they are malformed.
     pub fn network(&self) -> Option<[u8; 2]> {
         let (first, second) = self.network.split_once('.')?;
@@ -447,7 +523,7 @@ fn find_line(text: &str, key: &str) -> Option<u64> {
     let position = match key.split('.').collect::<Vec<_>>()[..] {
         ["groups", group, field] => {
             let mut positions: GroupPositions = vp_common::parse_yaml(text).ok()?;
-            positions.groups.remove(group)?.remove(field)?
+            positions.groups.remove(group)??.remove(field)?
         }
         _ => vp_common::parse_yaml::<Positions>(text).ok()?.remove(key)?,
     };

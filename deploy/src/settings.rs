@@ -328,7 +328,8 @@ mod tests {
     }
 
     fn build_settings() -> StackSettings {
-        let config = crate::Config::parse("groups: {workers: {type: [c, a, b]}}").unwrap();
+        let config =
+            crate::Config::parse("groups: {workers: {type: [c.large, a.large, b.large]}}").unwrap();
         StackSettings {
             network: [10, 20],
             zones: ["a", "b", "c"].map(|letter| format!("eu-west-1{letter}")),

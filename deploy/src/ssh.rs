@@ -4,13 +4,15 @@ use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use vp_input::file::MAX_SETTINGS_BYTES;
+
 /// Returns `TYPE BASE64` for a public key, or for a private key without a passphrase.
 ///
 /// # Errors
 /// Returns a sentence that says what to do, without any content of the file.
 pub fn read_public_key(path: &Path) -> Result<String, String> {
     let name = path.display();
-    let content = std::fs::read(path).map_err(|error| {
+    let content = vp_input::file::read(path, MAX_SETTINGS_BYTES).map_err(|error| {
         format!("{name}: {error}; in a container, the key must be in the directory of config.yaml")
     })?;
 

@@ -169,6 +169,9 @@ async fn a_time_or_a_cursor_leads_through_all_later_broadcasts() {
     let read_since = |time| read_rows(&store, &["--since", time], 0, &[]);
     assert_eq!(list_minutes(&read_since("1970-01-01 00:11:30")), [12, 20, 21]);
     assert_eq!(list_minutes(&read_since("1970-01-01 00:15:00")), [20, 21]);
+
+    let period = ["--since", "1970-01-01T01:11+01:00", "--until", "1970-01-01 0:21"];
+    assert_eq!(list_minutes(&read_rows(&store, &period, 0, &[])), [11, 12, 20]);
 }
 
 #[tokio::test]

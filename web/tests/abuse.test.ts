@@ -41,6 +41,10 @@ test("a body is read only after the sign-in is checked, and only up to its limit
   assert.equal(await sendRaw(formatHead("POST /api/session", "content-length: 70000")), 413);
   const chunk = `20000\r\n${"a".repeat(0x20000)}\r\n`;
   assert.equal(await sendRaw(formatHead("POST /api/session", CHUNKED) + chunk), 413);
+
+  const cookie = `cookie: ${await harness.createUser("zoe")}`;
+  const watermark = formatHead("POST /api/watermarks", cookie, "content-length: 2000000000");
+  assert.equal(await sendRaw(watermark), 413);
 });
 
 test("a user's unfinished bodies are limited, also from many addresses", async () => {

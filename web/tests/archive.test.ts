@@ -70,6 +70,19 @@ test("one cursor leads through parts, broadcasts and the newest segments", async
   assert.deepEqual(resumed, [106]);
 });
 
+test("rows can end before a time, and their cursor continues there", async () => {
+  const { follow, requestRows } = await createCamera("dana");
+  const until = `until_unix_ms=${toUnixMs(7)}`;
+  const pages: RowsPage[] = [(await requestRows(`since_unix_ms=${toUnixMs(2)}&${until}`)).body];
+  while (!pages.at(-1)!.is_complete && pages.length < 10) {
+    pages.push((await requestRows(`after=${pages.at(-1)!.next}&${until}`)).body);
+  }
+
+  const times = pages.flatMap((page) => page.rows.map((row) => row.unix_ms));
+  assert.deepEqual(times, [toUnixMs(3), toUnixMs(4)]);
+  assert.deepEqual((await follow(`after=${pages.at(-1)!.next}`)).timesS, [7, 101, 105]);
+});
+
 test("expired rows are skipped at the start, but are an error for a cursor", async () => {
   const { first, follow, requestRows } = await createCamera("ben");
   await harness.store.delete(buckets.results, [keys.archive_part(first.id, "rows", "000000000")]);

@@ -11,6 +11,31 @@ fn the_example_has_the_defaults() {
 }
 
 #[test]
+fn sections_without_entries_and_quoted_values_give_the_defaults() {
+    for text in [
+        "groups:\n  # core: {min: 5}\nroles:\nbatch_sources:\nbatch_destinations:\nbatch_kms_keys:",
+        "groups:\n  coordinators:\n  core:\n  workers:\n    # max: 5",
+        "lease_ms: \"15000\"\nlive: 'false'\nnetwork: 10.20",
+    ] {
+        assert_eq!(Config::parse(text), Ok(Config::default()), "{text}");
+    }
+}
+
+#[test]
+fn seconds_can_have_a_unit() {
+    let workers = Config::parse("groups: {workers: {idle_s: 5m, target_s: 20}}").unwrap().workers();
+    assert_eq!((workers.idle_s, workers.target_s), (Some(300), Some(20)));
+}
+
+#[test]
+fn every_key_is_listed_with_its_value() {
+    let values = Config::default().list_values();
+    for key in schema().as_value()["properties"].as_object().unwrap().keys() {
+        assert!(values.iter().any(|(path, _)| path.split('.').next() == Some(key)), "{key}");
+    }
+}
+
+#[test]
 fn the_production_size_of_the_example_is_valid() {
     let example = include_str!("../../config.example.yaml");
     let commented = example.lines().skip_while(|line| *line != "# groups:");
@@ -75,7 +100,15 @@ fn a_wrong_value_gets_its_line() {
         ("roles: {kafka: {min: 4, pref: 3}}", "roles: kafka: min 4 <= pref 3"),
         ("roles: {zookeeper: {pref: 5}}", "set zookeeper_pref_nodes"),
         ("roles: {live: {pref: 1}}", "live: true"),
-        ("operators: 192.0.2.1/32", "expected a list"),
+        ("operators: 192.0.2.1/32", "operators takes a list; write [192.0.2.1/32]"),
+        ("ssh_path: ~/.ssh/id.pub", "~ is not expanded"),
+        ("groups: {workers: {type: []}}", "name one type"),
+        ("region:", "region has no value"),
+        ("region: EU-WEST-1", "lower case"),
+        ("region: “eu-west-1”", "a typographic quote"),
+        ("alarm_email: “ops@example.org”", "a typographic quote"),
+        ("groups: {core: {type: T3.Medium}}", "groups.core.type: write a type in lower case"),
+        ("groups: {workers: , core: {type: [t3.large, m5.large]}}", "name one type"),
         ("operators: [192.0.2.1/32, 192.0.2.2]", "ADDRESS/BITS"),
         ("operators: [192.0.2.1/24]", "write 192.0.2.0/24"),
         ("operators: [192.0.2.1/32, 192.0.2.1/32]", "only once"),

@@ -1,12 +1,12 @@
 //! Connects to the account and the cluster that the operator's files name.
 
-use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use vp_aws::{Endpoints, Session, account};
 use vp_common::ports::COORDINATOR_PORT;
 use vp_pki::Rank;
 
+use super::files::{blame_key, read_config, read_keys, read_ssh_key};
 use crate::cluster::{Cluster, Renewal, load_certificate};
 use crate::config::Config;
 use crate::deployment::Deployment;
@@ -14,9 +14,6 @@ use crate::error::DeployError;
 use crate::keys::Keys;
 use crate::names::Names;
 use crate::progress::Reporter;
-use crate::ssh;
-
-const CONFIG_FILE: &str = "config.yaml";
 
 /// The operator's files, and clients for the account that they name.
 pub struct Cloud {
@@ -35,20 +32,8 @@ impl Cloud {
     pub async fn connect(directory: PathBuf, reporter: Reporter) -> Result<Self, DeployError> {
         let directory = std::path::absolute(&directory)
             .map_err(|error| DeployError::unusable(directory.display().to_string(), &error))?;
-        let config = parse_file(&directory.join(CONFIG_FILE), Config::parse)?.ok_or_else(|| {
-            DeployError::with_advice(
-                format!("there is no config.yaml in {}", directory.display()),
-                "create it as in deploy/config.example.yaml, or empty for the defaults; \
-                 a container sees it only with -v \"$PWD:/deploy\"",
-            )
-        })?;
-        let keys = match parse_file(&directory.join(".env"), Keys::parse)? {
-            Some(keys) => keys,
-            None => Keys::from_variables(std::env::vars()).map_err(|reason| {
-                let problem = format!("there is no .env in {}, and {reason}", directory.display());
-                DeployError::with_advice(problem, "create .env as in deploy/env.example")
-            })?,
-        };
+        let config = read_config(&directory)?;
+        let keys = read_keys(&directory)?;
 
         let endpoints = Endpoints {
             region: Some(config.region.clone()),
@@ -72,18 +57,12 @@ impl Cloud {
     }
 
     pub(super) fn read_ssh_key(&self) -> Result<Option<String>, DeployError> {
-        let Some(path) = &self.config.ssh_path else { return Ok(None) };
-        ssh::read_public_key(&self.directory.join(path))
-            .map(Some)
-            .map_err(|reason| self.blame_key("ssh_path", &reason))
+        read_ssh_key(&self.directory, &self.config)
     }
 
     /// Returns an error that names a key of `config.yaml` and its line.
     pub(super) fn blame_key(&self, key: &str, reason: &str) -> DeployError {
-        let file = self.directory.join(CONFIG_FILE);
-        let text = std::fs::read_to_string(&file).unwrap_or_default();
-        let problem = Config::describe_problem(&text, key, reason);
-        DeployError::Setting(format!("{}: {problem}", file.display()))
+        blame_key(&self.directory, key, reason)
     }
 
     /// Renews the operator's certificate if it is due, and returns its directory.
@@ -134,18 +113,4 @@ impl Cloud {
             result => result,
         }
     }
-}
-
-/// Parses a file, or returns `None` if it does not exist.
-fn parse_file<T>(
-    path: &Path,
-    parse: fn(&str) -> Result<T, String>,
-) -> Result<Option<T>, DeployError> {
-    let text = match std::fs::read_to_string(path) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        text => text.map_err(|error| DeployError::unusable(path.display().to_string(), &error))?,
-    };
-    parse(&text)
-        .map(Some)
-        .map_err(|reason| DeployError::Setting(format!("{}: {reason}", path.display())))
 }

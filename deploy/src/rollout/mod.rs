@@ -3,6 +3,7 @@
 
 mod cloud;
 mod contact;
+pub mod files;
 pub mod finalize;
 mod plan;
 pub mod rotation;

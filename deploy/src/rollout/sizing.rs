@@ -170,9 +170,9 @@ mod tests {
         let to_spec = |keys| Config::parse(&format!("groups: {{workers: {keys}}}")).unwrap().spec();
         for (old, new, warns) in [
             ("{}", "{spot: true}", false),
-            ("{}", "{type: [a, b]}", false),
-            ("{}", "{type: [a, b], spot: true}", true),
-            ("{type: [a, b], spot: true}", "{}", true),
+            ("{}", "{type: [a.large, b.large]}", false),
+            ("{}", "{type: [a.large, b.large], spot: true}", true),
+            ("{type: [a.large, b.large], spot: true}", "{}", true),
         ] {
             assert_eq!(check_spot_change(&to_spec(old), &to_spec(new)).is_some(), warns, "{new}");
         }

@@ -53,40 +53,5 @@ pub fn with_causes(error: &dyn std::error::Error) -> String {
 /// # Errors
 /// One line that begins with the position of the error.
 pub fn parse_yaml<T: serde::de::DeserializeOwned>(text: &str) -> Result<T, String> {
-    serde_saphyr::from_str(text).map_err(|error| {
-        let formatter = serde_saphyr::UserMessageFormatter;
-        let message = error.without_snippet().render_with_formatter(&formatter).replace('\n', " ");
-        let Some(at) = error.location() else { return message };
-        let place = format!("line {}, column {}", at.line(), at.column());
-        let reason = message.strip_suffix(&format!(" at {place}")).unwrap_or(&message);
-        format!("{place}: {}", explain_yaml_error(&error, text).as_deref().unwrap_or(reason))
-    })
-}
-
-/// Rewords the errors for which the library uses the terms of Rust or of its parser.
-/// `vp-media` has the same words, because neither crate may depend on the other.
-fn explain_yaml_error(error: &serde_saphyr::Error, text: &str) -> Option<String> {
-    use serde_saphyr::Error::{ExternalMessage, InvalidScalar, SerdeMissingField, Unexpected};
-
-    let problem = match error.without_snippet() {
-        InvalidScalar { ty, location } => {
-            let line = text.lines().nth((location.line() as usize).checked_sub(1)?)?;
-            let rest: String =
-                line.chars().skip((location.column() as usize).checked_sub(1)?).collect();
-            let value = rest.split([',', '}', ']', '#']).next()?.trim();
-            return Some(match *ty {
-                "boolean" => format!("{value} is neither true nor false"),
-                "floating point" => format!("{value} is not a plain number"),
-                _ if value.parse::<i128>().is_ok() => format!("{value} is out of range"),
-                _ => format!("{value} is not a whole number; write only digits, without a unit"),
-            });
-        }
-        SerdeMissingField { field, .. } => format!("the key {field} is missing here"),
-        Unexpected { expected: "mapping start", .. } => "expected KEY: VALUE here".to_owned(),
-        Unexpected { expected: "sequence start", .. } => "expected a list here".to_owned(),
-        Unexpected { expected: "string scalar", .. } => "expected a single value here".to_owned(),
-        ExternalMessage { msg, .. } => format!("this is not valid YAML ({msg})"),
-        _ => return None,
-    };
-    Some(format!("{problem}; check the indentation of this line and its neighbours"))
+    vp_input::yaml::parse(text).map_err(|error| error.to_string())
 }

@@ -6,6 +6,8 @@ use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use vp_input::file::{self, MAX_SETTINGS_BYTES};
+use vp_media::model::edits::MAX_IMAGE_BYTES;
 pub use vp_media::model::function::Function;
 pub use vp_media::model::recipe::*;
 
@@ -36,6 +38,8 @@ pub enum RecipeError {
     UnfitFunction(String),
     #[error(transparent)]
     Invalid(#[from] InvalidRecipe),
+    #[error("{path}: {problem}")]
+    TooLarge { path: PathBuf, problem: String },
     /// The recipe's file or directory cannot be read.
     #[error("{path}: {source}")]
     Unreadable { path: PathBuf, source: io::Error },
@@ -70,16 +74,21 @@ impl RecipeSource {
     /// Reads and checks a recipe with its watermark, whose path is relative to the recipe.
     ///
     /// # Errors
-    /// Fails if the recipe or its watermark is unreadable or invalid.
+    /// Fails if the recipe or its watermark is unreadable, invalid or too large.
     pub fn read(path: &Path) -> Result<Self, RecipeError> {
-        let yaml = fs::read_to_string(path)
+        let yaml = file::read_text(path, MAX_SETTINGS_BYTES)
             .map_err(|source| RecipeError::Unreadable { path: path.to_owned(), source })?;
         let name = path.file_stem().unwrap_or_default().to_string_lossy();
 
         let recipe = Recipe::parse_with(&name, &path.to_string_lossy(), &yaml, |watermark| {
             let image_path = path.with_file_name(&watermark.image);
-            fs::read(&image_path).map_err(|error| format!("{}: {error}", image_path.display()))
+            file::read(&image_path, MAX_IMAGE_BYTES)
+                .map_err(|error| format!("{}: {error}", image_path.display()))
         })?;
+        recipe
+            .check_limits()
+            .map_err(|problem| RecipeError::TooLarge { path: path.to_owned(), problem })?;
+
         let watermark_hex = recipe.watermark_png.map(hex::encode);
         Ok(Self { name: recipe.name, yaml, watermark_hex, functions: BTreeMap::new() })
     }
@@ -268,7 +277,30 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_watermark_is_reported_at_its_line() {
+    fn the_limits_apply_to_a_file_but_not_to_a_stored_recipe() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("x.yaml");
+        for (characters, outputs, problem) in [
+            (2000, 1000, None),
+            (2001, 1, Some("the summary has 2001 characters; allowed: 2000")),
+            (1, 1001, Some("it has 1001 outputs; allowed: 1000")),
+            (256_000, 1, Some("the file is too large; allowed: 256 kB")),
+        ] {
+            let posters =
+                (0..outputs).map(|index| format!("- {{name: {index}.jpg, kind: poster}}\n"));
+            let summary = "x".repeat(characters);
+            let yaml = format!("summary: {summary}\noutputs:\n{}", posters.collect::<String>());
+            fs::write(&path, &yaml).unwrap();
+
+            let error = RecipeSource::read(&path).err().map(|error| error.to_string());
+            assert_eq!(error, problem.map(|problem| format!("{}: {problem}", path.display())));
+            let stored = RecipeSource { yaml, ..RecipeSource::default() };
+            assert_eq!(stored.parse().unwrap().outputs.len(), outputs);
+        }
+    }
+
+    #[test]
+    fn a_missing_or_huge_watermark_is_reported_at_its_line() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("x.yaml");
         let text = "summary: s\noutputs: [{name: a.jpg, kind: poster}]\n\
@@ -278,5 +310,9 @@ mod tests {
         let error = load_file(&path).unwrap_err().to_string();
         assert!(error.starts_with(&format!("{}:3: ", path.display())), "{error}");
         assert!(error.contains("a.png: No such file"), "{error}");
+
+        fs::File::create(path.with_file_name("a.png")).unwrap().set_len(1 << 40).unwrap();
+        let error = load_file(&path).unwrap_err().to_string();
+        assert!(error.ends_with("a.png: the file is too large; allowed: 1 MB"), "{error}");
     }
 }

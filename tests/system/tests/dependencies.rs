@@ -8,7 +8,8 @@ use serde_json::Value;
 const ALLOWED: &str = "
     vp-cluster:
     vp-cluster-tests:
-    vp-common:
+    vp-input:
+    vp-common: vp-input
     vp-proto: vp-common
     vp-pki: vp-common
     vp-catalogue: vp-cluster vp-common
@@ -16,11 +17,11 @@ const ALLOWED: &str = "
     vp-log-shipper: vp-common
     vp-agent: vp-common vp-log-shipper vp-pki vp-proto
     vp-coordinator: vp-aws vp-catalogue vp-cluster vp-common vp-log-shipper vp-pki vp-proto
-    vp-media:
-    vp-jobs: vp-media
+    vp-media: vp-input
+    vp-jobs: vp-input vp-media
     vp-sandbox: vp-common
-    vp-transcode: vp-common vp-jobs vp-media vp-sandbox
-    vp-store: vp-aws vp-cluster vp-common vp-jobs vp-log-shipper vp-media vp-transcode
+    vp-transcode: vp-common vp-input vp-jobs vp-media vp-sandbox
+    vp-store: vp-aws vp-cluster vp-common vp-input vp-jobs vp-log-shipper vp-media vp-transcode
     vp-worker: vp-aws vp-common vp-jobs vp-store vp-transcode
     vp-kafka: vp-aws vp-cluster vp-common vp-jobs
     vp-ingest: vp-aws vp-common vp-jobs vp-kafka vp-media vp-store vp-transcode
@@ -28,11 +29,11 @@ const ALLOWED: &str = "
     vp-live: vp-aws vp-common vp-jobs vp-kafka vp-media vp-receiver vp-sandbox vp-store vp-transcode
     vp-trace: vp-aws vp-cluster vp-jobs vp-store
     vp-publish: vp-aws vp-common vp-jobs vp-store vp-trace
-    vp-deploy: vp-aws vp-catalogue vp-cluster vp-common vp-jobs vp-pki vp-proto vp-store
+    vp-deploy: vp-aws vp-catalogue vp-cluster vp-common vp-input vp-jobs vp-pki vp-proto vp-store
     vp-localcloud: vp-aws vp-common vp-deploy vp-jobs vp-pki vp-sandbox vp-store
     vp-docs: vp-common vp-deploy vp-jobs vp-media vp-store vp-transcode vpctl
-    vpctl: vp-aws vp-cluster vp-common vp-deploy vp-jobs vp-localcloud vp-log-shipper vp-media \
-        vp-pki vp-proto vp-store vp-trace vp-transcode
+    vpctl: vp-aws vp-cluster vp-common vp-deploy vp-input vp-jobs vp-localcloud vp-log-shipper \
+        vp-media vp-pki vp-proto vp-store vp-trace vp-transcode
 ";
 
 /// Why `name` may not use `used`.

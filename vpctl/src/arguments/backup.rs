@@ -1,12 +1,12 @@
 //! The options of `backup`.
 
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
+use vp_common::clock::unix_ms;
 use vp_store::backup::BACKUP_DAYS;
 
-use super::logs::parse_age;
+use super::logs::parse_start;
 
 #[derive(Debug, Subcommand)]
 pub enum BackupCommand {
@@ -47,10 +47,11 @@ pub struct RestoreArguments {
 
 /// Refuses a time whose versions may have expired, because a user would then look like a new one.
 fn parse_backup_time(text: &str) -> Result<u64, String> {
-    let age = parse_age(text)?;
-    if age > Duration::from_secs(BACKUP_DAYS * 24 * 3600) {
+    // The clock is read first, so that an age of exactly this many days is allowed.
+    let oldest_unix_ms = unix_ms().saturating_sub(BACKUP_DAYS * 86_400_000);
+    let time_unix_ms = parse_start(text)?;
+    if time_unix_ms < oldest_unix_ms {
         return Err(format!("versions are kept for only {BACKUP_DAYS} days"));
     }
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Ok(now.saturating_sub(age).as_secs())
+    Ok(time_unix_ms / 1000)
 }

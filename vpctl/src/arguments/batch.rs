@@ -50,7 +50,7 @@ pub enum BatchCommand {
         destination: Location,
         /// Spare the videos that were replaced this recently, because people may still watch them
         #[arg(long, value_name = "DURATION", default_value = "1d")]
-        #[arg(value_parser = humantime::parse_duration)]
+        #[arg(value_parser = vp_input::time::parse_duration)]
         older_than: Duration,
         /// Only list what would be deleted
         #[arg(long)]

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use vp_input::time::parse_whole_seconds;
 
 #[derive(Debug, Subcommand)]
 pub enum CoordinatorsCommand {
@@ -50,6 +51,7 @@ pub struct DrainArguments {
     pub wait: bool,
     /// Stop waiting after this many seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    #[arg(value_parser = parse_whole_seconds)]
     pub timeout: u64,
 }
 
@@ -76,7 +78,7 @@ pub enum RepairCommand {
     /// are followed, and agents restart the processes that exit or hang.
     Pause {
         /// How long, for example 30m or 2h, and at most 7d
-        #[arg(value_name = "DURATION", value_parser = humantime::parse_duration)]
+        #[arg(value_name = "DURATION", value_parser = vp_input::time::parse_duration)]
         duration: Duration,
     },
     /// End the pause now
@@ -117,6 +119,7 @@ pub struct DrillArguments {
     pub force: bool,
     /// Stop measuring after this many seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 180)]
+    #[arg(value_parser = parse_whole_seconds)]
     pub timeout: u64,
 }
 

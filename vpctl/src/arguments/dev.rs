@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
+use vp_input::time::parse_whole_seconds;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum InstanceKind {
@@ -87,6 +88,7 @@ pub struct UpArguments {
     pub no_wait: bool,
     /// Stop waiting for health after this many seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 600)]
+    #[arg(value_parser = parse_whole_seconds)]
     pub timeout: u64,
 }
 

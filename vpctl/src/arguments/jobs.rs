@@ -1,13 +1,13 @@
 //! The options of `submit` and `jobs`.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use vp_input::time::parse_whole_seconds;
 use vp_store::search::{Filter, parse_entry};
 use vp_transcode::cli::EditArguments;
 
-use super::logs::parse_age;
+use super::logs::{parse_end, parse_start};
 
 #[derive(Debug, Args)]
 pub struct SubmitArguments {
@@ -31,6 +31,7 @@ pub struct SubmitArguments {
     pub output: Option<PathBuf>,
     /// Stop waiting after this many seconds (the jobs continue)
     #[arg(long, value_name = "SECONDS", requires = "wait")]
+    #[arg(value_parser = parse_whole_seconds)]
     pub timeout: Option<u64>,
     #[command(flatten)]
     pub edits: EditArguments,
@@ -63,12 +64,12 @@ pub struct JobsListArguments {
     pub limit: usize,
     #[command(flatten)]
     pub filter: Filter,
-    /// Only jobs submitted from this time on: 2h, or "2026-11-23 20:15:00" in UTC
-    #[arg(long, value_name = "TIME", value_parser = parse_age)]
-    pub since: Option<Duration>,
+    /// Only jobs submitted from this time on: 2h, yesterday, or "2026-11-23 20:15" in UTC
+    #[arg(long, value_name = "TIME", value_parser = parse_start)]
+    pub since: Option<u64>,
     /// Only jobs submitted before this time
-    #[arg(long, value_name = "TIME", value_parser = parse_age)]
-    pub until: Option<Duration>,
+    #[arg(long, value_name = "TIME", value_parser = parse_end)]
+    pub until: Option<u64>,
 }
 
 #[derive(Debug, Args)]

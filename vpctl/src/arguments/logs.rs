@@ -1,9 +1,10 @@
 //! The arguments of `logs`, `audit` and `bundle`.
 
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime};
 
 use clap::{ArgGroup, Args};
+use vp_common::clock::unix_ms;
+use vp_input::time::parse_moment;
 
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("archive").multiple(true).conflicts_with_all(["follow", "lines"])))]
@@ -17,12 +18,12 @@ pub struct LogsArguments {
     /// Number of lines from the end, of the last 64 KiB
     #[arg(short = 'n', long, default_value_t = 40)]
     pub lines: usize,
-    /// Read the archive from this time on: 2h, or "2026-11-23 20:15:00" in UTC
-    #[arg(long, value_name = "TIME", value_parser = parse_age, group = "archive")]
-    pub since: Option<Duration>,
+    /// Read the archive from this time on: 2h, yesterday, or "2026-11-23 20:15" in UTC
+    #[arg(long, value_name = "TIME", value_parser = parse_start, group = "archive")]
+    pub since: Option<u64>,
     /// Stop at this time
-    #[arg(long, value_name = "TIME", value_parser = parse_age, requires = "archive")]
-    pub until: Option<Duration>,
+    #[arg(long, value_name = "TIME", value_parser = parse_end, requires = "archive")]
+    pub until: Option<u64>,
     /// Read the archived lines that name this job, and the events meanwhile
     #[arg(long, group = "archive")]
     pub job: Option<String>,
@@ -38,12 +39,12 @@ pub struct AuditArguments {
     /// Only entries whose outcome is not `ok`
     #[arg(long)]
     pub failed: bool,
-    /// From this time on: 2h, or "2026-11-23 20:15:00" in UTC
-    #[arg(long, value_name = "TIME", value_parser = parse_age, default_value = "1d")]
-    pub since: Duration,
+    /// From this time on: 2h, yesterday, or "2026-11-23 20:15" in UTC
+    #[arg(long, value_name = "TIME", value_parser = parse_start, default_value = "1d")]
+    pub since: u64,
     /// Stop at this time
-    #[arg(long, value_name = "TIME", value_parser = parse_age)]
-    pub until: Option<Duration>,
+    #[arg(long, value_name = "TIME", value_parser = parse_end)]
+    pub until: Option<u64>,
 }
 
 #[derive(Debug, Args)]
@@ -52,15 +53,22 @@ pub struct BundleArguments {
     #[arg(default_value = "vp-bundle.tar.gz")]
     pub file: PathBuf,
     /// Include the logs from this time on
-    #[arg(long, value_name = "TIME", value_parser = parse_age, default_value = "1h")]
-    pub since: Duration,
+    #[arg(long, value_name = "TIME", value_parser = parse_start, default_value = "1h")]
+    pub since: u64,
 }
 
-/// Parses a duration or a point in time into how long ago that is.
-pub(super) fn parse_age(text: &str) -> Result<Duration, &'static str> {
-    if let Ok(time) = humantime::parse_rfc3339_weak(text) {
-        return SystemTime::now().duration_since(time).or(Err("it is in the future; use UTC"));
+/// Parses the beginning of a period, or another time that must have passed, into Unix milliseconds.
+pub(super) fn parse_start(text: &str) -> Result<u64, String> {
+    let start_unix_ms = parse_end(text)?;
+    if start_unix_ms > unix_ms() {
+        return Err(
+            "it is in the future; a time is in UTC unless +01:00 or the like follows".into()
+        );
     }
-    humantime::parse_duration(text)
-        .or(Err("give an age such as 30m, 2h or 3d, or a time such as \"2026-11-23 20:15:00\""))
+    Ok(start_unix_ms)
+}
+
+/// Parses the end of a period, which may be in the future, into Unix milliseconds.
+pub(super) fn parse_end(text: &str) -> Result<u64, String> {
+    parse_moment(text, unix_ms())
 }

@@ -1,12 +1,10 @@
 //! The options of `streams`.
 
-use std::time::Duration;
-
 use clap::{Args, Subcommand};
 use vp_store::archive::Cursor;
 use vp_store::web::streams::{StreamOptions, parse_seconds};
 
-use super::logs::parse_age;
+use super::logs::{parse_end, parse_start};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -90,8 +88,11 @@ pub struct StreamRowsArguments {
     #[arg(short, long)]
     pub follow: bool,
     /// Begin at this age, such as 10m, or at this time in UTC [default: the oldest row]
-    #[arg(long, value_name = "TIME", value_parser = parse_age)]
-    pub since: Option<Duration>,
+    #[arg(long, value_name = "TIME", value_parser = parse_start)]
+    pub since: Option<u64>,
+    /// Stop before this age or time
+    #[arg(long, value_name = "TIME", value_parser = parse_end, conflicts_with = "follow")]
+    pub until: Option<u64>,
     /// Continue after the row that has this `vp_cursor`
     #[arg(long, value_name = "CURSOR", conflicts_with = "since")]
     pub after: Option<Cursor>,
@@ -102,11 +103,11 @@ pub struct ExportArguments {
     /// Id or name of the stream
     pub stream: String,
     /// Begin at this age, such as 10m, or at this time in UTC, such as "2026-11-23 20:15:00"
-    #[arg(long, value_name = "TIME", value_parser = parse_age)]
-    pub from: Duration,
+    #[arg(long, value_name = "TIME", value_parser = parse_start)]
+    pub from: u64,
     /// End at this age or time [default: now]
-    #[arg(long, value_name = "TIME", value_parser = parse_age)]
-    pub to: Option<Duration>,
+    #[arg(long, value_name = "TIME", value_parser = parse_start)]
+    pub to: Option<u64>,
     /// Apply this recipe [default: copy the video as it was archived]
     #[arg(short, long, value_name = "NAME")]
     pub recipe: Option<String>,

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::RangeInclusive;
-use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use serde::Serialize;
@@ -16,7 +15,7 @@ use crate::arguments::{Format, LogsArguments};
 use crate::context::Context;
 use crate::failure::{Exit, Failure};
 use crate::terminal::{Screen, Style};
-use crate::view::{to_json_line, units::to_millis};
+use crate::view::to_json_line;
 
 const CONCURRENT_REQUESTS: usize = 32;
 /// A line is in a batch that was closed within this time, unless its daemon was not running.
@@ -45,19 +44,24 @@ pub struct Query {
 }
 
 impl Query {
-    /// Selects all lines that are younger than `age`.
-    pub fn since(age: Duration) -> Self {
-        Self { period_unix_ms: to_unix_ms(age)..=unix_ms(), name: None, job: None, is_audit: false }
+    /// Selects all lines from this time on.
+    pub fn since(start_unix_ms: u64) -> Self {
+        Self {
+            period_unix_ms: clamp_to_archive(start_unix_ms)..=unix_ms(),
+            name: None,
+            job: None,
+            is_audit: false,
+        }
     }
 
-    /// Selects the audit entries between two ages.
-    pub fn for_audit(since: Duration, until: Duration) -> Result<Self, Failure> {
+    /// Selects the audit entries between two times in Unix milliseconds.
+    pub fn for_audit(since: u64, until: Option<u64>) -> Result<Self, Failure> {
         Ok(Self { period_unix_ms: to_period(since, until)?, name: None, job: None, is_audit: true })
     }
 
     async fn from_arguments(context: &Context, arguments: LogsArguments) -> Result<Self, Failure> {
         let LogsArguments { name, since, until, mut job, .. } = arguments;
-        let period = to_period(since.unwrap_or(Duration::MAX), until.unwrap_or_default())?;
+        let period = to_period(since.unwrap_or(0), until)?;
         let (mut start, mut end) = period.into_inner();
 
         // With `--since` and a whole id no record is needed, so that works for a deleted job.
@@ -86,16 +90,17 @@ impl Query {
     }
 }
 
-fn to_period(since: Duration, until: Duration) -> Result<RangeInclusive<u64>, Failure> {
-    let period = to_unix_ms(since)..=to_unix_ms(until);
+fn to_period(since: u64, until: Option<u64>) -> Result<RangeInclusive<u64>, Failure> {
+    let period = clamp_to_archive(since)..=clamp_to_archive(until.unwrap_or(u64::MAX));
     if period.is_empty() {
         return Err(Failure::Usage("--until must be later than --since".to_owned()));
     }
     Ok(period)
 }
 
-fn to_unix_ms(age: Duration) -> u64 {
-    unix_ms().saturating_sub(to_millis(age).min(MAX_AGE_MS))
+fn clamp_to_archive(time_unix_ms: u64) -> u64 {
+    let now_unix_ms = unix_ms();
+    time_unix_ms.clamp(now_unix_ms.saturating_sub(MAX_AGE_MS), now_unix_ms)
 }
 
 /// Whether `name` is the source itself, its role or its deployment, or a daemon's short name.

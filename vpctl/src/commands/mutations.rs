@@ -5,6 +5,7 @@ use std::path::Path;
 
 use serde_json::json;
 use vp_deploy::cluster::{Client, Cluster, new_request_id};
+use vp_input::file::{MAX_SETTINGS_BYTES, read_text};
 use vp_proto::v1::{
     Accepted, ApplyRequest, ConfirmTerminatedRequest, CordonRequest, MoveRequest, ResetSlotRequest,
     ScaleGroupRequest, ScaleRequest,
@@ -84,7 +85,7 @@ pub async fn scale(cluster: &Cluster, screen: &Screen, options: ScaleArguments) 
 
 /// Applies a spec file.
 pub async fn apply(cluster: &Cluster, screen: &Screen, file: &Path) -> Exit {
-    let yaml = std::fs::read_to_string(file).map_err(Failure::file(file))?;
+    let yaml = read_text(file, MAX_SETTINGS_BYTES).map_err(Failure::file(file))?;
     let request = ApplyRequest { yaml, request_id: new_request_id() };
     let accepted = cluster.call_leader("apply", Client::apply, request).await;
     print_accepted(

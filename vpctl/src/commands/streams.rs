@@ -23,7 +23,7 @@ use crate::failure::Exit;
 use crate::terminal::{Screen, confirm_deletion};
 use crate::view;
 use crate::view::table::Table;
-use crate::view::units::{format_duration, to_unix_ms};
+use crate::view::units::format_duration;
 
 /// A usual camera of 1080p sends 4 Mbit/s.
 const CAMERA_BYTES_PER_S: u64 = 500_000;
@@ -154,12 +154,15 @@ async fn print_rows(
     owner: &str,
     arguments: StreamRowsArguments,
 ) -> Exit {
-    let StreamRowsArguments { stream, name, follow, since, after } = arguments;
-    let since_unix_ms = since.map_or(0, to_unix_ms);
+    let StreamRowsArguments { stream, name, follow, since, until, after } = arguments;
+    let since_unix_ms = since.unwrap_or(0);
+    if until.is_some_and(|until_unix_ms| until_unix_ms <= since_unix_ms) {
+        return Err(Error::Invalid("--until must be later than --since".to_owned()).into());
+    }
     let start = after.unwrap_or(Cursor { since_unix_ms, ..Cursor::default() });
     let path = archive::find_stream(store, owner, &stream).await?;
 
-    let mut reader = StreamRows::new(store, path, name, start);
+    let mut reader = StreamRows::new(store, path, name, start, until);
     let read = async || match reader.read().await {
         Ok(RowsPage::End) if follow => {
             tokio::time::sleep(OFF_AIR_POLL_INTERVAL).await;
@@ -175,8 +178,7 @@ async fn export(store: &Store, screen: &Screen, owner: &str, arguments: ExportAr
     if let Some(recipe) = &recipe {
         refuse_outdated(store, recipe).await?;
     }
-    let interval =
-        Interval { from_unix_ms: to_unix_ms(from), to_unix_ms: to_unix_ms(to.unwrap_or_default()) };
+    let interval = Interval { from_unix_ms: from, to_unix_ms: to.unwrap_or_else(unix_ms) };
     let path = archive::find_stream(store, owner, &stream).await?;
     let job = archive::export(store, &path, interval, recipe.as_deref()).await?;
     if wait {

@@ -11,13 +11,13 @@ use crate::failure::Exit;
 use crate::terminal::Screen;
 use crate::view;
 use crate::view::table::Table;
-use crate::view::units::{format_cpu_time, format_size, to_unix_ms};
+use crate::view::units::{format_cpu_time, format_size};
 
 pub async fn run(store: &Store, screen: &Screen, arguments: UsageArguments) -> Exit {
     let UsageArguments { since, until, owner } = arguments;
     warn_of_unknown_owner(&ClusterStore::open(store)?, screen, owner.as_deref()).await;
 
-    let period_unix_ms = to_unix_ms(since)..until.map_or_else(|| unix_ms() + 1, to_unix_ms);
+    let period_unix_ms = since..until.unwrap_or(u64::MAX).min(unix_ms() + 1);
     let mut report = Box::pin(UsageReport::read(store, period_unix_ms, owner.as_deref())).await?;
     screen.report_damaged(&report.damaged);
     if let Some(price) = report.instance_type.as_deref().and_then(WorkerPrice::find) {

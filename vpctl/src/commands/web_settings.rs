@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use vp_input::file::{MAX_SETTINGS_BYTES, read_text};
 use vp_store::{Error, Listing};
 
 use crate::context::Context;
@@ -18,8 +19,8 @@ pub async fn run(context: &Context, screen: &Screen, file: Option<&Path>) -> Exi
         return Ok(0);
     };
 
-    let json = std::fs::read(file).map_err(Failure::file(file))?;
-    web.replace_settings(json).await.map_err(|error| match error {
+    let json = read_text(file, MAX_SETTINGS_BYTES).map_err(Failure::file(file))?;
+    web.replace_settings(json.into_bytes()).await.map_err(|error| match error {
         Error::Invalid(problem) => Error::Invalid(format!("{}: {problem}", file.display())),
         other => other,
     })?;

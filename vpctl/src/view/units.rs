@@ -60,11 +60,6 @@ pub fn shorten(text: &str, max_columns: usize) -> String {
     format!("{}…{}", head.unwrap_or_default(), tail.unwrap_or_default())
 }
 
-/// Returns the point in time that is `age` ago.
-pub fn to_unix_ms(age: Duration) -> u64 {
-    vp_common::clock::unix_ms().saturating_sub(to_millis(age))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -26,7 +26,9 @@ async function readUpTo(
 
 async function readJson(context: Context, maxBytes: number): Promise<unknown> {
   const problem = `The body of this call can have at most ${maxBytes} bytes.`;
-  const tooLarge = new ApiError(413, "too-large", `${problem} Send videos to S3 in parts.`);
+  // Only a call that carries a file has a higher limit.
+  const advice = maxBytes > MAX_BODY_BYTES ? "Send a smaller file." : "Send videos to S3 in parts.";
+  const tooLarge = new ApiError(413, "too-large", `${problem} ${advice}`);
   const bytes = Number(context.req.header("content-length") ?? maxBytes);
   if (bytes > maxBytes) throw tooLarge;
   context.get("request").holdContent(bytes);

@@ -1,6 +1,7 @@
 // The API routes of live streams and their broadcasts.
 
 import { z } from "zod";
+import { ApiError } from "../common/api-error.ts";
 import { parseInterval } from "../content/stream-content.ts";
 import type { StreamPath } from "../content/stream-content.ts";
 import { checkLiveRecipe, findRecipe } from "../jobs/recipes.ts";
@@ -21,15 +22,14 @@ import type { ApiRequest, Route, Services } from "./route.ts";
 
 const STREAM = "/api/streams/:stream";
 
+const UnixMs = z.number().int().min(0).max(LAST_UNIX_MS);
+
 const RowsQuery = z.strictObject({
   after: z.string().optional().describe("`next` of the previous page"),
-  since_unix_ms: z
-    .number()
-    .int()
-    .min(0)
-    .max(LAST_UNIX_MS)
-    .default(0)
-    .describe("the first page begins at this time"),
+  since_unix_ms: UnixMs.default(0).describe("the first page begins at this time"),
+  until_unix_ms: UnixMs.optional().describe(
+    "the rows end before this time, with `is_complete`; repeat it for each page",
+  ),
 });
 
 export function defineStreamRoutes(services: Services): Route[] {
@@ -144,10 +144,16 @@ function defineContentRoutes({ content, recipes }: Services): Route[] {
         query: RowsQuery,
         response: RowsPage,
       },
-      (request) => {
+      async (request) => {
         const { parameter, query, holdMemory } = request;
+        const { until_unix_ms: untilUnixMs = Infinity } = query;
+        if (untilUnixMs <= query.since_unix_ms) {
+          throw new ApiError(400, "bad-request", "until_unix_ms must be later than since_unix_ms.");
+        }
+
         const rowsRequest = { after: query.after, sinceUnixMs: query.since_unix_ms, holdMemory };
-        return content.readRows(getPath(request), parameter("file"), rowsRequest);
+        const page = await content.readRows(getPath(request), parameter("file"), rowsRequest);
+        return endBefore(page, untilUnixMs, query.after);
       },
     ),
     defineRoute(
@@ -166,6 +172,16 @@ function defineContentRoutes({ content, recipes }: Services): Route[] {
       },
     ),
   ];
+}
+
+/** Cuts off a page's rows from a time on. Its cursor then continues at that time. */
+function endBefore(page: RowsPage, untilUnixMs: number, after: string | undefined): RowsPage {
+  const count = page.rows.findIndex((row) => Number(row.unix_ms) >= untilUnixMs);
+  if (count < 0) return page;
+
+  // A cursor that is already beyond that time must not go back.
+  const next = count === 0 && after ? after : `s${untilUnixMs}`;
+  return { rows: page.rows.slice(0, count), next, is_complete: true };
 }
 
 function getPath({ owner, parameter }: ApiRequest): StreamPath {

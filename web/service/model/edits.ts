@@ -8,6 +8,12 @@ export const MAX_IMAGE_BYTES = 1_000_000;
 const MAX_IMAGE_SIDE = 2048;
 const MAX_TIME_S = 48 * 3600;
 const MIN_DURATION_S = 0.1;
+const UNITS_S: [RegExp, number][] = [
+  [/^(h|hrs?|hours?)$/, 3600],
+  [/^(m|mins?|minutes?)$/, 60],
+  [/^(s|secs?|seconds?)$/, 1],
+  [/^ms$/, 0.001],
+];
 const PNG_HEADER = "\x89PNG\r\n\x1a\n\0\0\0\x0dIHDR";
 const PNG_TRAILER = "\0\0\0\0IEND\xaeB`\x82";
 
@@ -68,8 +74,17 @@ function readUint32(binary: string, offset: number): number {
   return bytes.reduce((value, byte) => 256 * value + byte.charCodeAt(0), 0);
 }
 
-/** Parses `90`, `1:30.5` or `1:02:03` into seconds. */
+/** Parses `90`, `1:30.5`, `1:02:03` or `1m30s` into seconds. */
 export function parseTime(text: string): number | undefined {
+  const terms = [...text.toLowerCase().matchAll(/(\d+(?:\.\d+)?) *([a-z]+) */gy)];
+  if (text && terms.map(([term]) => term).join("").length === text.length) {
+    const termsS = terms.map(([, number, unit]) => {
+      const unitS = UNITS_S.find(([pattern]) => pattern.test(unit!))?.[1];
+      return Number(number) * (unitS ?? NaN);
+    });
+    const seconds = termsS.reduce((sum, termS) => sum + termS);
+    return Number.isNaN(seconds) ? undefined : seconds;
+  }
   if (!/^\d+(:[0-5]?\d){0,2}(\.\d*)?$/.test(text)) return undefined;
   return text.split(":").reduce((sum, part) => 60 * sum + Number(part), 0);
 }

@@ -7,13 +7,15 @@ use std::ops::RangeInclusive;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+pub use vp_input::time::parse_position as parse_time;
+use vp_input::yaml::read_position;
 
 /// A trim can reach as far as the default limit on a video's duration.
 const TRIM_TIMES_S: RangeInclusive<f64> = 0.0..=48.0 * 3600.0;
 const MIN_DURATION_S: f64 = 0.1;
 const LOUDNESS_LUFS: RangeInclusive<f64> = -40.0..=-10.0;
 const WATERMARK_PERCENT: RangeInclusive<f64> = 1.0..=100.0;
-const MAX_IMAGE_BYTES: usize = 1_000_000;
+pub const MAX_IMAGE_BYTES: usize = 1_000_000;
 /// A watermark's dimensions are limited because ffmpeg keeps several decoded copies in memory.
 pub(crate) const MAX_IMAGE_SIDE: u32 = 2048;
 /// Every PNG starts with these bytes, followed by its width and height (ISO 15948, 5.2 and 11.2.2).
@@ -25,15 +27,15 @@ const PNG_END: &[u8] = b"\0\0\0\0IEND\xaeB`\x82";
 #[serde(deny_unknown_fields)]
 pub struct Edits {
     /// The outputs start with the frame that is on screen this many seconds into the source.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "read_position", skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = *TRIM_TIMES_S.start(), max = *TRIM_TIMES_S.end()))]
     pub start_s: Option<f64>,
     /// The outputs end with the last frame that starts before this time in the source.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "read_position", skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = *TRIM_TIMES_S.start(), max = *TRIM_TIMES_S.end()))]
     pub end_s: Option<f64>,
     /// Posters show the frame that is on screen this many seconds into the source.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "read_position", skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = *TRIM_TIMES_S.start(), max = *TRIM_TIMES_S.end()))]
     pub poster_s: Option<f64>,
     /// Each audio track is normalized to this integrated loudness (EBU R 128).
@@ -159,31 +161,6 @@ pub fn check_image(bytes: &[u8]) -> Result<&[u8], String> {
         return Err(format!("the watermark is too large; allowed: {allowed}"));
     }
     Ok(&bytes[..end_marker + PNG_END.len()])
-}
-
-/// Parses a time such as `90`, `1:30.5` or `1:02:03` into seconds.
-///
-/// # Errors
-/// The message shows how to write a time.
-pub fn parse_time(text: &str) -> Result<f64, String> {
-    const USAGE: &str = "write a time as 90, 1:30.5 or 1:02:03";
-    let fields: Vec<&str> = text.split(':').collect();
-    if fields.len() > 3 {
-        return Err(USAGE.to_owned());
-    }
-
-    let mut seconds = 0.0;
-    for (index, field) in fields.iter().enumerate() {
-        let is_last = index + 1 == fields.len();
-        let is_decimal =
-            field.bytes().all(|byte| byte.is_ascii_digit() || (byte == b'.' && is_last));
-        let value: f64 = field.parse().map_err(|_| USAGE)?;
-        if !is_decimal || (index > 0 && value >= 60.0) {
-            return Err(USAGE.to_owned());
-        }
-        seconds = seconds * 60.0 + value;
-    }
-    Ok(seconds)
 }
 
 #[cfg(test)]

@@ -56,6 +56,9 @@ pub struct StreamRows<'a> {
     name: Option<String>,
     /// Rows are skipped until one has this time.
     since_unix_ms: u64,
+    /// The first row with this time ends the reading.
+    until_unix_ms: Option<u64>,
+    has_reached_end: bool,
     reader: Option<RowsReader<'a>>,
     /// When the reader's broadcast was submitted, which is known once it has been listed.
     submitted_unix_ms: Option<u64>,
@@ -65,7 +68,13 @@ pub struct StreamRows<'a> {
 
 impl<'a> StreamRows<'a> {
     /// Reads the output `name`, or the only rows of each broadcast.
-    pub fn new(store: &'a Store, stream: StreamPath, name: Option<String>, start: Cursor) -> Self {
+    pub fn new(
+        store: &'a Store,
+        stream: StreamPath,
+        name: Option<String>,
+        start: Cursor,
+        until_unix_ms: Option<u64>,
+    ) -> Self {
         let Cursor { job, position, since_unix_ms } = start;
         let reader = job.map(|job| RowsReader::new(store, &job, name.clone(), position));
         Self {
@@ -73,6 +82,8 @@ impl<'a> StreamRows<'a> {
             stream,
             name,
             since_unix_ms,
+            until_unix_ms,
+            has_reached_end: false,
             reader,
             submitted_unix_ms: None,
             incomplete_row: Vec::new(),
@@ -85,6 +96,9 @@ impl<'a> StreamRows<'a> {
     /// # Errors
     /// S3 is unavailable, a broadcast has no such rows, or the next ones have expired.
     pub async fn read(&mut self) -> Result<RowsPage, Error> {
+        if self.has_reached_end {
+            return Ok(RowsPage::End);
+        }
         if self.reader.is_some() && self.submitted_unix_ms.is_none() {
             self.submitted_unix_ms = Some(self.locate_cursor().await?);
         }
@@ -107,6 +121,9 @@ impl<'a> StreamRows<'a> {
             position += line.len() as u64;
             if !line.ends_with(b"\n") {
                 self.incomplete_row = line.to_vec();
+            } else if self.until_unix_ms.is_some_and(|unix_ms| has_reached(line, unix_ms)) {
+                self.has_reached_end = true;
+                break;
             } else if let Some(fields) = line.strip_suffix(b"}\n").filter(|_| self.is_due(line)) {
                 self.since_unix_ms = 0;
                 rows.extend(fields);
@@ -117,12 +134,7 @@ impl<'a> StreamRows<'a> {
     }
 
     fn is_due(&self, line: &[u8]) -> bool {
-        #[derive(Deserialize)]
-        struct Row {
-            unix_ms: u64,
-        }
-        let parse = || serde_json::from_slice::<Row>(line);
-        self.since_unix_ms == 0 || parse().is_ok_and(|row| row.unix_ms >= self.since_unix_ms)
+        self.since_unix_ms == 0 || has_reached(line, self.since_unix_ms)
     }
 
     async fn locate_cursor(&self) -> Result<u64, Error> {
@@ -162,6 +174,14 @@ impl<'a> StreamRows<'a> {
         }
         Ok(RowsPage::End)
     }
+}
+
+fn has_reached(line: &[u8], unix_ms: u64) -> bool {
+    #[derive(Deserialize)]
+    struct Row {
+        unix_ms: u64,
+    }
+    serde_json::from_slice::<Row>(line).is_ok_and(|row| row.unix_ms >= unix_ms)
 }
 
 /// A broadcast has a plan from its beginning.

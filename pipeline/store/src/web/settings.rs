@@ -10,6 +10,7 @@ use schemars::{JsonSchema, Schema};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use vp_aws::s3::StoreError;
+use vp_input::text::find_pasting_trace;
 
 use super::keys;
 use crate::Error;
@@ -135,12 +136,32 @@ impl Default for UserLimits {
 impl WebSettings {
     /// Parses and validates settings, or says what is wrong with them.
     pub fn parse(json: &[u8]) -> Result<Self, String> {
-        let mut document = serde_json::from_slice(json).map_err(|error| error.to_string())?;
+        let mut document =
+            serde_json::from_slice(json).map_err(|error| explain_syntax_error(json, &error))?;
         rename_old_limit(&mut document);
         check_constraints("settings", &document, SCHEMA.as_value())?;
 
         serde_json::from_slice(json).map_err(|error| error.to_string())
     }
+}
+
+/// Says only what the line has, because it may hold a secret.
+fn explain_syntax_error(json: &[u8], error: &serde_json::Error) -> String {
+    let text = String::from_utf8_lossy(json);
+    if text.trim().is_empty() {
+        return "the file is empty; write {} for the defaults".to_owned();
+    }
+
+    let line = text.lines().nth(error.line().saturating_sub(1)).unwrap_or_default();
+    let rest = line.get(error.column().saturating_sub(1)..).unwrap_or_default();
+    let cause = if rest.starts_with(['/', '#']) {
+        "; JSON has no comments".to_owned()
+    } else if rest.starts_with('\'') {
+        "; JSON needs double quotes".to_owned()
+    } else {
+        find_pasting_trace(line).map(|trace| format!("; the line has {trace}")).unwrap_or_default()
+    };
+    format!("this is not valid JSON ({error}){cause}")
 }
 
 /// Stored settings can have the earlier name of `recording_hours`, which the schema lacks.
@@ -157,7 +178,7 @@ fn check_constraints(path: &str, value: &Value, schema: &Value) -> Result<(), St
     for (keyword, bound) in schema.as_object().into_iter().flatten() {
         if !satisfies(value, keyword, bound) {
             let advice = schema["description"].as_str().unwrap_or_default();
-            return Err(format!("{path} must have the {keyword} {bound}. {advice}"));
+            return Err(format!("{path} must {}. {advice}", describe_constraint(keyword, bound)));
         }
     }
 
@@ -168,6 +189,24 @@ fn check_constraints(path: &str, value: &Value, schema: &Value) -> Result<(), St
         check_constraints(&format!("{path}[{index}]"), item, &schema["items"])?;
     }
     Ok(())
+}
+
+fn describe_constraint(keyword: &str, bound: &Value) -> String {
+    // An optional field has a list of types, whose last one is null.
+    let name = bound.as_str().or(bound[0].as_str()).unwrap_or_default();
+    match (keyword, name) {
+        ("type", "integer") => "be a whole number, without quotes or a decimal point".to_owned(),
+        ("type", "number") => "be a number, without quotes".to_owned(),
+        ("type", "boolean") => "be true or false, without quotes".to_owned(),
+        ("type", "string") => "be text in quotes".to_owned(),
+        ("type", "array") => "be a list in [ ]".to_owned(),
+        ("type", _) => "be an object in { }".to_owned(),
+        ("format", "uint32") => format!("be from 0 to {}", u32::MAX),
+        ("format", _) => "be a URL".to_owned(),
+        ("exclusiveMinimum", _) => format!("be more than {bound}"),
+        ("minLength", _) => "not be empty".to_owned(),
+        _ => format!("have the {keyword} {bound}"),
+    }
 }
 
 /// Applies one keyword of JSON Schema. A test fails if the schema has one that is missing here.
@@ -182,7 +221,10 @@ fn satisfies(value: &Value, keyword: &str, bound: &Value) -> bool {
         ("exclusiveMinimum", Value::Number(number)) => number.as_f64() > bound.as_f64(),
         ("maximum", Value::Number(number)) => number.as_f64() <= bound.as_f64(),
         ("minLength", Value::String(text)) => Some(text.chars().count() as u64) >= bound.as_u64(),
-        ("format", Value::String(text)) => bound == "uri" && url::Url::parse(text).is_ok(),
+        ("format", Value::Number(number)) if bound == "uint32" => {
+            number.as_f64().is_some_and(|number| number <= u32::MAX.into())
+        }
+        ("format", Value::String(text)) if bound == "uri" => url::Url::parse(text).is_ok(),
         ("pattern", Value::String(text)) => {
             Regex::new(bound.as_str().unwrap_or_default()).is_ok_and(|regex| regex.is_match(text))
         }
@@ -194,7 +236,7 @@ fn has_type(value: &Value, name: &Value) -> bool {
     match value {
         Value::Null => name == "null",
         Value::Bool(_) => name == "boolean",
-        Value::Number(_) => name == "number" || name == "integer",
+        Value::Number(number) => name == "number" || (name == "integer" && !number.is_f64()),
         Value::String(_) => name == "string",
         Value::Array(_) => name == "array",
         Value::Object(_) => name == "object",
@@ -255,7 +297,13 @@ mod tests {
         for (json, advice) in [
             (r#"{"webhook": {"url": "https://example.org", "secret": "short"}}"#, "openssl rand"),
             (r#"{"webhook": {"url": "example.org"}}"#, "begin with `https://`"),
-            (r#"{"webhook": "hunter2"}"#, "settings.webhook must have the type"),
+            (r#"{"webhook": "hunter2"}"#, "settings.webhook must be an object"),
+            (r#"{"limits": {"streams": "5"}}"#, "must be a whole number, without quotes"),
+            (r#"{"limits": {"streams": 5.0}}"#, "or a decimal point"),
+            (r#"{"limits": {"streams": 5000000000}}"#, "must be from 0 to 4294967295"),
+            ("// hunter2\n{}", "line 1 column 1); JSON has no comments"),
+            ("{“limits”: {}}", "a typographic quote"),
+            ("\n", "the file is empty"),
             (r#"{"webhok": {}}"#, "expected one of `webhook`, `oidc`, `limits`"),
         ] {
             let problem = WebSettings::parse(json.as_bytes()).err().unwrap();

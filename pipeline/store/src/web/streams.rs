@@ -57,7 +57,7 @@ impl StreamOptions {
 /// # Errors
 /// The text is no positive duration.
 pub fn parse_seconds(text: &str) -> Result<u64, &'static str> {
-    let seconds = humantime::parse_duration(text).map(|duration| duration.as_secs());
+    let seconds = vp_input::time::parse_duration(text).map(|duration| duration.as_secs());
     seconds.ok().filter(|seconds| *seconds > 0).ok_or("give a duration such as 12h or 30d")
 }
 

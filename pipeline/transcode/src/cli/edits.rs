@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use vp_jobs::edits::{Position, Watermark, check_image, parse_time};
+use vp_jobs::edits::{MAX_IMAGE_BYTES, Position, Watermark, check_image, parse_time};
 use vp_jobs::{Edits, hash};
 
 #[derive(Debug, Default, Args)]
@@ -91,7 +91,7 @@ impl EditArguments {
 }
 
 fn read_watermark(path: &Path) -> Result<Vec<u8>, EditError> {
-    let png = std::fs::read(path)
+    let png = vp_input::file::read(path, MAX_IMAGE_BYTES)
         .map_err(|source| EditError::Unreadable { path: path.to_owned(), source })?;
     check_image(&png)
         .map_err(|problem| EditError::Invalid(format!("{}: {problem}", path.display())))?;

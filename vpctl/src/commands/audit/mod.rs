@@ -27,7 +27,7 @@ pub struct Row {
 }
 
 pub async fn run(context: &Context, screen: &Screen, arguments: AuditArguments) -> Exit {
-    let query = Query::for_audit(arguments.since, arguments.until.unwrap_or_default())?;
+    let query = Query::for_audit(arguments.since, arguments.until)?;
     let ClusterStore { objects: store, bucket } = context.cluster_store().await?;
 
     let mut rows = Vec::new();

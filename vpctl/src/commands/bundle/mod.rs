@@ -144,7 +144,7 @@ impl Bundle {
     async fn add_from_s3(
         &mut self,
         context: &Context,
-        since: Duration,
+        since: u64,
         screen: &Screen,
     ) -> Result<(), Failure> {
         let ClusterStore { objects, bucket } = context.cluster_store().await?;

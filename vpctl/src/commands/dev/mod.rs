@@ -12,6 +12,7 @@ use vp_aws::Session;
 use vp_aws::s3::ObjectStore;
 use vp_deploy::cluster::startup::{Startup, wait_for_health};
 use vp_deploy::cluster::{Cluster, load_certificate};
+use vp_input::file::{MAX_SETTINGS_BYTES, read_text};
 use vp_localcloud::region::{self, Progress, Region, RegionError, RegionStatus, UpOptions};
 use vp_pki::Rank;
 use vp_store::ClusterStore;
@@ -101,7 +102,7 @@ fn build_up_options(
     options.is_strict = arguments.strict;
 
     if let Some(path) = &arguments.spec {
-        options.spec_yaml = Some(std::fs::read_to_string(path).map_err(Failure::file(path))?);
+        options.spec_yaml = Some(read_text(path, MAX_SETTINGS_BYTES).map_err(Failure::file(path))?);
         // Earlier sizes would override those of the new spec.
         options.nodes = None;
         options.workers = None;

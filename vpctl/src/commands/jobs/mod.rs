@@ -27,7 +27,7 @@ use super::user::warn_of_unknown_owner;
 use crate::arguments::{JobsCommand, JobsListArguments, RetryArguments};
 use crate::failure::{EXIT_FAILED, Exit, Failure};
 use crate::terminal::{Screen, confirm_deletion};
-use crate::view::{self, units::to_unix_ms};
+use crate::view;
 
 pub async fn run(store: &Store, screen: &Screen, command: JobsCommand) -> Exit {
     let find = async |prefix: String| {
@@ -127,8 +127,8 @@ fn explain_missing_result(job: &Job) -> Failure {
 
 async fn list(store: &Store, screen: &Screen, arguments: JobsListArguments) -> Exit {
     let JobsListArguments { limit, mut filter, since, until } = arguments;
-    filter.from_unix_ms = since.map(to_unix_ms);
-    filter.to_unix_ms = until.map(to_unix_ms);
+    filter.from_unix_ms = since;
+    filter.to_unix_ms = until;
     if let Ok(web) = ClusterStore::open(store) {
         warn_of_unknown_owner(&web, screen, filter.owner.as_deref()).await;
     }

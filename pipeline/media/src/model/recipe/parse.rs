@@ -1,10 +1,11 @@
 //! Parses a recipe, and describes the accepted syntax as a JSON Schema.
 //!
-//! A first pass reads the top level, with only the name and the kind of each output. Each output is
-//! then read again, into the struct that `syntax` declares for its kind.
+//! A first pass reads the top level, with only the name and the kind of each output. One more pass
+//! for each kind then reads its outputs into the struct that `syntax` declares for it.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::ffi::OsString;
 use std::path::Path;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema, schema_for};
@@ -12,15 +13,19 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use serde_saphyr::Spanned;
+use vp_input::text::abbreviate;
+use vp_input::yaml::{self, add_pasting_trace};
 
 use super::error::{InvalidRecipe, Problem};
 use super::resolved::{Kind, LiveVideo, Output, Recipe};
-use super::setting::{Choice, Setting};
+use super::setting::{Choice, Setting, normalize_keyword};
 use super::syntax::{self, OutputSettings};
-use super::yaml::read_output;
+use super::yaml::read_outputs;
 use crate::model::edits::{Edits, Watermark, check_image};
 
 const MAX_FILE_NAME_BYTES: usize = 100;
+const MAX_OUTPUTS: usize = 1000;
+const MAX_SUMMARY_CHARACTERS: usize = 2000;
 /// Every output has these keys, whatever its kind.
 const COMMON_KEYS: [&str; 2] = ["name", "kind"];
 
@@ -83,8 +88,26 @@ impl Recipe {
         text: &str,
         load_watermark: impl FnOnce(&Watermark) -> Result<Vec<u8>, String>,
     ) -> Result<Self, InvalidRecipe> {
-        parse_recipe(name, text, load_watermark)
-            .map_err(|Problem { line, message }| InvalidRecipe { file: file.into(), line, message })
+        let refuse = |line, message| InvalidRecipe { file: file.into(), line, message };
+        parse_recipe(name, text, load_watermark).map_err(|Problem { line, message }| {
+            refuse(line, add_pasting_trace(message, text, line))
+        })
+    }
+
+    /// Checks the limits for a new recipe. A stored one is exempt, because it must always open.
+    ///
+    /// # Errors
+    /// The message states the limit.
+    pub fn check_limits(&self) -> Result<(), String> {
+        let characters = self.summary.chars().count();
+        if characters > MAX_SUMMARY_CHARACTERS {
+            let allowed = MAX_SUMMARY_CHARACTERS;
+            return Err(format!("the summary has {characters} characters; allowed: {allowed}"));
+        }
+        if self.outputs.len() > MAX_OUTPUTS {
+            return Err(format!("it has {} outputs; allowed: {MAX_OUTPUTS}", self.outputs.len()));
+        }
+        Ok(())
     }
 
     /// Adds the output `FUNCTION.jsonl`.
@@ -94,7 +117,8 @@ impl Recipe {
     pub fn add_rows_output(&mut self, function: &str) -> Result<(), String> {
         let kind = Kind::Rows { function: function.to_owned() };
         let output = Output { name: format!("{function}.jsonl"), kind };
-        check_conflicts(&output, &self.outputs)?;
+        let mut earlier = EarlierOutputs::default();
+        self.outputs.iter().chain([&output]).try_for_each(|output| earlier.add(output))?;
         self.outputs.push(output);
         Ok(())
     }
@@ -105,19 +129,15 @@ fn parse_recipe(
     text: &str,
     load_watermark: impl FnOnce(&Watermark) -> Result<Vec<u8>, String>,
 ) -> Result<Recipe, Problem> {
-    let file: RecipeFile =
-        serde_saphyr::from_str(text).map_err(|error| Problem::from_yaml(&error, text))?;
+    let Some(file) = yaml::parse::<Option<RecipeFile>>(text)? else {
+        let message = "the file is empty; a recipe needs a summary and outputs".to_owned();
+        return Err(Problem { line: 1, message });
+    };
     if file.outputs.value.is_empty() {
         return Err(Problem::new(&file.outputs, "outputs is empty; at least one output is needed"));
     }
 
-    let mut outputs = Vec::new();
-    for (index, header) in file.outputs.value.iter().enumerate() {
-        let output = parse_output(text, index, header)?;
-        check_conflicts(&output, &outputs)
-            .map_err(|message| Problem::new(&header.name, message))?;
-        outputs.push(output);
-    }
+    let outputs = parse_outputs(text, &file.outputs.value)?;
 
     let mut edits = Edits::default();
     let mut watermark_png = None;
@@ -145,47 +165,75 @@ fn parse_recipe(
     })
 }
 
-fn parse_output(text: &str, index: usize, header: &OutputHeader) -> Result<Output, Problem> {
-    let Some(parser) = PARSERS.iter().find(|parser| parser.kind == header.kind.value) else {
-        let kinds = PARSERS.map(|parser| parser.kind);
-        return Err(Problem::not_allowed("kind", &header.kind, &kinds.join(", ")));
-    };
-    parser.check_file_name(&header.name)?;
-    parser.check_keys(text, index)?;
-    Ok(Output { name: header.name.value.clone(), kind: (parser.read_settings)(text, index)? })
+fn parse_outputs(text: &str, headers: &[OutputHeader]) -> Result<Vec<Output>, Problem> {
+    let mut kind_names = Vec::new();
+    for header in headers {
+        let kind_name = normalize_keyword(&header.kind.value);
+        let Some(parser) = PARSERS.iter().find(|parser| parser.kind == kind_name) else {
+            let kinds = PARSERS.map(|parser| parser.kind);
+            return Err(Problem::not_allowed("kind", &header.kind, &kinds.join(", ")));
+        };
+        parser.check_file_name(&header.name)?;
+        kind_names.push(parser.kind);
+    }
+
+    let mut kinds_by_index = BTreeMap::new();
+    for parser in PARSERS.iter().filter(|parser| kind_names.contains(&parser.kind)) {
+        let flags: Vec<bool> = kind_names.iter().map(|name| *name == parser.kind).collect();
+        parser.check_keys(text, &flags)?;
+        let indexes = (0..flags.len()).filter(|index| flags[*index]);
+        kinds_by_index.extend(indexes.zip((parser.read_settings)(text, &flags)?));
+    }
+
+    let mut earlier = EarlierOutputs::default();
+    let mut outputs = Vec::new();
+    for (header, kind) in headers.iter().zip(kinds_by_index.into_values()) {
+        let output = Output { name: header.name.value.clone(), kind };
+        earlier.add(&output).map_err(|message| Problem::new(&header.name, message))?;
+        outputs.push(output);
+    }
+    Ok(outputs)
 }
 
-/// Checks that an output can be made together with the ones before it.
-fn check_conflicts(output: &Output, earlier: &[Output]) -> Result<(), String> {
-    // Further files are named after the stem: `hls.m3u8` also creates `hls-720p.m3u8`.
-    let stem = Path::new(&output.name).file_stem();
-    if earlier.iter().any(|other| Path::new(&other.name).file_stem() == stem) {
-        return Err(format!(
-            "output {:?}: names must differ without their extensions",
-            output.name
-        ));
-    }
+/// What the next output must agree with.
+#[derive(Default)]
+struct EarlierOutputs {
+    stems: HashSet<OsString>,
+    has_captions: bool,
+    av1_preset: Option<String>,
+}
 
-    let is_captions = |output: &Output| matches!(output.kind, Kind::Captions { .. });
-    if is_captions(output) && earlier.iter().any(is_captions) {
-        return Err("only one output can be captions".to_owned());
-    }
+impl EarlierOutputs {
+    /// Checks that an output can be made together with the ones before it.
+    fn add(&mut self, output: &Output) -> Result<(), String> {
+        // Further files are named after the stem: `hls.m3u8` also creates `hls-720p.m3u8`.
+        let name = &output.name;
+        if !self.stems.insert(Path::new(name).file_stem().unwrap_or_default().to_owned()) {
+            return Err(format!("output {name:?}: names must differ without their extensions"));
+        }
 
-    // SVT-AV1 2.3 can crash if the encoders of one process have different presets.
-    if let Some(preset) = output.kind.find_av1_preset()
-        && let Some(first_preset) = earlier.iter().find_map(|other| other.kind.find_av1_preset())
-        && preset != first_preset
-    {
-        return Err(format!("all AV1 outputs need the same video.preset; use {first_preset}"));
+        let is_captions = matches!(output.kind, Kind::Captions { .. });
+        if is_captions && self.has_captions {
+            return Err("only one output can be captions".to_owned());
+        }
+        self.has_captions |= is_captions;
+
+        // SVT-AV1 2.3 can crash if the encoders of one process have different presets.
+        if let Some(preset) = output.kind.find_av1_preset() {
+            let first = self.av1_preset.get_or_insert_with(|| preset.to_owned());
+            if first != preset {
+                return Err(format!("all AV1 outputs need the same video.preset; use {first}"));
+            }
+        }
+        Ok(())
     }
-    Ok(())
 }
 
 /// Connects a value of `kind` with its file extensions and the struct of its settings.
 struct OutputParser {
     kind: &'static str,
     extensions: &'static [&'static str],
-    read_settings: fn(text: &str, index: usize) -> Result<Kind, Problem>,
+    read_settings: fn(text: &str, flags: &[bool]) -> Result<Vec<Kind>, Problem>,
     describe_settings: fn(&mut SchemaGenerator) -> Schema,
 }
 
@@ -197,18 +245,25 @@ impl OutputParser {
         Self {
             kind,
             extensions,
-            read_settings: |text, index| read_output::<T>(text, index)?.resolve(),
+            read_settings: |text, flags| {
+                read_outputs::<T>(text, flags)?.iter().map(T::resolve).collect()
+            },
             describe_settings: T::json_schema,
         }
     }
 
     fn check_file_name(&self, setting: &Spanned<String>) -> Result<(), Problem> {
         let name = &setting.value;
-        let is_safe = name.len() <= MAX_FILE_NAME_BYTES
-            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
-            && !name.starts_with('.');
+        if name.len() > MAX_FILE_NAME_BYTES {
+            let allowed = format!("up to {MAX_FILE_NAME_BYTES} characters");
+            return Err(Problem::not_allowed("output name", setting, &allowed));
+        }
+
+        let is_safe =
+            name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+                && !name.starts_with('.');
         if !is_safe {
-            let allowed = "letters, digits, dots, dashes and underscores";
+            let allowed = "letters, digits, dots, dashes and underscores, with no dot at the start";
             return Err(Problem::not_allowed("output name", setting, allowed));
         }
 
@@ -221,22 +276,24 @@ impl OutputParser {
     }
 
     /// Refuses unknown keys. Serde's `deny_unknown_fields` would also refuse the common keys.
-    fn check_keys(&self, text: &str, index: usize) -> Result<(), Problem> {
+    fn check_keys(&self, text: &str, flags: &[bool]) -> Result<(), Problem> {
         let schema = (self.describe_settings)(&mut SchemaGenerator::default());
         let properties = schema.get("properties").and_then(Value::as_object);
         let settings: Vec<&str> =
             properties.into_iter().flatten().map(|(key, _)| key.as_str()).collect();
         let is_known = |key: &str| COMMON_KEYS.contains(&key) || settings.contains(&key);
 
-        let output: HashMap<Spanned<String>, IgnoredAny> = read_output(text, index)?;
-        let first_unknown = output
-            .keys()
+        let outputs: Vec<HashMap<Spanned<String>, IgnoredAny>> = read_outputs(text, flags)?;
+        let first_unknown = outputs
+            .iter()
+            .flat_map(HashMap::keys)
             .filter(|key| !is_known(&key.value))
             .min_by_key(|key| (key.referenced.line(), &key.value));
         let Some(key) = first_unknown else { return Ok(()) };
 
         let allowed = settings.join(", ");
-        let message = format!("{} does not belong to {}; allowed: {allowed}", key.value, self.kind);
+        let name = abbreviate(&key.value);
+        let message = format!("{name} does not belong to {}; allowed: {allowed}", self.kind);
         Err(Problem::new(key, message))
     }
 

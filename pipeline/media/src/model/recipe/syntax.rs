@@ -13,7 +13,9 @@ use serde_saphyr::Spanned;
 
 use super::error::Problem;
 use super::resolved::{AudioSettings, Codec, Effect, Excerpt, Grid, Kind, VideoSettings};
-use super::setting::{Choice, Number, OptionalNumber, Setting, check_range};
+use super::setting::{
+    Choice, Height, Number, OptionalNumber, Seconds, Setting, check_range, normalize_keyword,
+};
 use super::yaml::OneOrMany;
 use crate::model::function::{FUNCTION_NAME_RULE, is_function_name};
 use crate::model::language::is_language_code;
@@ -35,11 +37,11 @@ pub trait OutputSettings: DeserializeOwned + JsonSchema {
 pub struct Transcode {
     /// The video is scaled down to fit a 16:9 box of this height, which is rotated for portrait
     /// video. Without a height, the video keeps its size up to 4K.
-    height: OptionalNumber<MIN_HEIGHT, MAX_HEIGHT>,
+    height: OptionalNumber<MIN_HEIGHT, MAX_HEIGHT, Height>,
     /// A filter to apply to the video.
     effect: Choice<Effect>,
     /// Makes the output an excerpt of this duration, without audio.
-    seconds: OptionalNumber<1, 600>,
+    seconds: OptionalNumber<1, 600, Seconds>,
     /// Where the excerpt starts, as a percentage of the video's duration. It requires `seconds`.
     start_percent: Number<0, 100, 10>,
     /// Leaves out the audio.
@@ -84,7 +86,7 @@ pub struct Hls {
     #[schemars(with = "Vec<u32>", extend("default" = DEFAULT_LADDER))]
     #[schemars(length(min = 1, max = MAX_LADDER_RUNGS))]
     #[schemars(inner(range(min = MIN_HEIGHT, max = MAX_HEIGHT)))]
-    heights: Setting<Vec<Spanned<u32>>>,
+    heights: Setting<Vec<Spanned<Height>>>,
     /// A filter to apply to the video.
     effect: Choice<Effect>,
     /// Leaves out the audio.
@@ -144,7 +146,7 @@ impl OutputSettings for Audio {
 #[serde(default)]
 pub struct Poster {
     /// The image is scaled down to fit a 16:9 box of this height, as for `transcode`.
-    height: OptionalNumber<MIN_HEIGHT, MAX_HEIGHT>,
+    height: OptionalNumber<MIN_HEIGHT, MAX_HEIGHT, Height>,
 }
 
 impl OutputSettings for Poster {
@@ -181,7 +183,7 @@ impl OutputSettings for ContactSheet {
 #[serde(default)]
 pub struct Thumbnails {
     /// The time between two thumbnails, in seconds.
-    every_s: Number<1, 3600, 10>,
+    every_s: Number<1, 3600, 10, Seconds>,
     /// The number of thumbnails from left to right in a sheet.
     columns: Number<1, 20, 10>,
     /// The number of thumbnails from top to bottom in a sheet.
@@ -332,10 +334,11 @@ impl VideoEncoder {
 
         let preset = match self.preset.get() {
             None => options.default_preset,
-            Some(preset) if options.presets.contains(&preset.value.as_str()) => &preset.value,
             Some(preset) => {
+                let keyword = normalize_keyword(&preset.value);
+                let known = options.presets.iter().copied().find(|name| *name == keyword);
                 let allowed = options.presets.join(", ");
-                return Err(Problem::not_allowed("video.preset", preset, &allowed));
+                known.ok_or_else(|| Problem::not_allowed("video.preset", preset, &allowed))?
             }
         };
         let crf = match self.crf.get() {

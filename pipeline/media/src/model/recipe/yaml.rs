@@ -11,57 +11,58 @@ use serde::de::{
     DeserializeOwned, DeserializeSeed, Error, IgnoredAny, MapAccess, SeqAccess, Visitor,
 };
 use serde::{Deserialize, Deserializer};
+use vp_input::yaml::{self, YamlError};
 
-use super::error::Problem;
-
-/// Reads `outputs[index]` of a recipe as a `T`, and skips the rest of the text. The caller has read
-/// the output's `kind` in an earlier pass, so it knows which `T` to ask for.
-pub fn read_output<T: DeserializeOwned>(text: &str, index: usize) -> Result<T, Problem> {
-    let finder = OutputFinder { index, output_type: PhantomData };
-    serde_saphyr::with_deserializer_from_str(text, |yaml| finder.deserialize(yaml))
-        .map_err(|error| Problem::from_yaml(&error, text))
+/// Reads each output whose flag is set as a `T`, and skips the rest of the text. The caller has
+/// read the outputs' kinds in an earlier pass, so it knows which `T` to ask for.
+pub fn read_outputs<T: DeserializeOwned>(text: &str, flags: &[bool]) -> Result<Vec<T>, YamlError> {
+    yaml::parse_with(text, &OutputFinder { flags, output_type: PhantomData })
 }
 
 /// Visits the recipe's top-level map, and then its list of outputs.
-struct OutputFinder<T> {
-    index: usize,
+struct OutputFinder<'a, T> {
+    flags: &'a [bool],
     output_type: PhantomData<T>,
 }
 
-impl<'de, T: Deserialize<'de>> DeserializeSeed<'de> for &OutputFinder<T> {
-    type Value = T;
+impl<'de, T: Deserialize<'de>> DeserializeSeed<'de> for &OutputFinder<'_, T> {
+    type Value = Vec<T>;
 
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<T, D::Error> {
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Vec<T>, D::Error> {
         deserializer.deserialize_any(self)
     }
 }
 
-impl<'de, T: Deserialize<'de>> Visitor<'de> for &OutputFinder<T> {
-    type Value = T;
+impl<'de, T: Deserialize<'de>> Visitor<'de> for &OutputFinder<'_, T> {
+    type Value = Vec<T>;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("a recipe with a list of outputs")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut recipe: A) -> Result<T, A::Error> {
-        let mut output = None;
+    fn visit_map<A: MapAccess<'de>>(self, mut recipe: A) -> Result<Vec<T>, A::Error> {
+        let mut outputs = None;
         while let Some(key) = recipe.next_key::<String>()? {
             if key == "outputs" {
-                output = Some(recipe.next_value_seed(self)?);
+                outputs = Some(recipe.next_value_seed(self)?);
             } else {
                 recipe.next_value::<IgnoredAny>()?;
             }
         }
-        output.ok_or_else(|| Error::missing_field("outputs"))
+        outputs.ok_or_else(|| Error::missing_field("outputs"))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut outputs: A) -> Result<T, A::Error> {
-        for _ in 0..self.index {
-            outputs.next_element::<IgnoredAny>()?;
+    fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Vec<T>, A::Error> {
+        let mut outputs = Vec::new();
+        for is_wanted in self.flags {
+            if *is_wanted {
+                outputs.extend(list.next_element::<T>()?);
+            } else {
+                list.next_element::<IgnoredAny>()?;
+            }
         }
-        let output = outputs.next_element()?;
-        IgnoredAny.visit_seq(outputs)?;
-        output.ok_or_else(|| Error::invalid_length(self.index, &self))
+        IgnoredAny.visit_seq(list)?;
+        Ok(outputs)
     }
 }
 
@@ -96,7 +97,7 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for OneOrManyVisitor<T> {
     type Value = Vec<T>;
 
     fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("a map of settings, or a list of such maps")
+        formatter.write_str("KEY: VALUE in indented lines, or a list of such settings")
     }
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Vec<T>, A::Error> {

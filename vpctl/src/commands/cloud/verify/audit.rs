@@ -1,8 +1,7 @@
 //! Follows a refused request through the load balancer, the web app and its node to the audit log.
 
-use std::time::Duration;
-
 use reqwest::StatusCode;
+use vp_common::clock::unix_ms;
 use vp_log_shipper::audit::Entry;
 use vp_pki::http::load_roots;
 
@@ -15,7 +14,7 @@ use crate::failure::Failure;
 /// RFC 5737 reserves this address for documentation.
 const FORGED_ADDRESS: &str = "203.0.113.7";
 /// This allows for a difference between the clocks of this computer and the node.
-const SEARCH_PERIOD: Duration = Duration::from_secs(600);
+const SEARCH_PERIOD_MS: u64 = 600_000;
 
 pub async fn check_audit(run: &Verification<'_>) -> CheckResult {
     let job = &uuid::Uuid::new_v4().simple().to_string()[..20];
@@ -44,7 +43,7 @@ pub async fn check_audit(run: &Verification<'_>) -> CheckResult {
 async fn find_entry(run: &Verification<'_>, job: &str) -> Result<Entry, Failure> {
     let deployment = &run.cloud.deployment;
     let bucket = deployment.names.buckets().cluster;
-    let query = Query::for_audit(SEARCH_PERIOD, Duration::ZERO)?;
+    let query = Query::for_audit(unix_ms() - SEARCH_PERIOD_MS, None)?;
 
     let mut result = fail("the entry is not archived yet");
     let select = |Row { entry, .. }| {
