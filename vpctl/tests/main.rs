@@ -16,6 +16,7 @@ mod recipes;
 mod regions;
 mod rows;
 mod search;
+mod settings;
 mod spending;
 mod store;
 mod streams;

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 use vp_deploy::template::REDELIVERY_S;
+use vp_input::time::parse_whole_seconds;
 
 const FILES: &str = "\
 These commands read two files in the current directory:
@@ -27,6 +28,10 @@ pub struct CloudArguments {
 
 #[derive(Debug, Subcommand)]
 pub enum CloudCommand {
+    /// Validate config.yaml and .env, and show the values that apply; needs no network
+    ///
+    /// Only `diff` asks AWS whether the keys work, and whether the region has the instance types
+    Check,
     /// Deploy the cluster, roll out a changed config.yaml or a new version, or restore it
     ///
     /// Shows the changes and the cost, and asks first. After Ctrl-C or an error, run it again
@@ -36,6 +41,7 @@ pub enum CloudCommand {
         yes: bool,
         /// Stop waiting for a healthy cluster after this many seconds
         #[arg(long, value_name = "SECONDS", default_value_t = 1200)]
+        #[arg(value_parser = parse_whole_seconds)]
         timeout: u64,
     },
     /// Test the deployed cluster, also by terminating instances, and write a report
@@ -69,6 +75,8 @@ pub enum CloudCommand {
     /// Show what `up` would change, and the cost
     Diff,
     /// Print the CloudFormation template exactly as `up` sends it; needs no account
+    ///
+    /// It is the same for every config.yaml, which it does not read
     Template,
     /// Remove everything that costs money, except the buckets with the videos
     Down {
@@ -96,6 +104,7 @@ pub struct RotateRootArguments {
     pub yes: bool,
     /// Stop waiting for a healthy cluster after this many seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 1200)]
+    #[arg(value_parser = parse_whole_seconds)]
     pub timeout: u64,
 }
 
@@ -120,6 +129,7 @@ pub struct VerifyArguments {
     /// Fail a check after waiting this many seconds for one of its steps
     // The default lets a job survive one failed invocation of a Lambda.
     #[arg(long, value_name = "SECONDS", default_value_t = 900 + REDELIVERY_S)]
+    #[arg(value_parser = parse_whole_seconds)]
     pub timeout: u64,
 }
 

@@ -23,8 +23,9 @@ use crate::terminal::Screen;
 #[rustfmt::skip]
 const UNRECORDED: &[&str] = &[
     // These change nothing, and hand out neither secrets nor videos.
-    "alarms runbook", "audit", "bundle", "captions show", "cloud diff", "cloud status",
-    "cloud template", "completion", "events", "explain", "jobs list", "jobs show", "jobs trace",
+    "alarms runbook", "audit", "bundle", "captions show", "cloud check", "cloud diff",
+    "cloud status", "cloud template",
+    "completion", "events", "explain", "jobs list", "jobs show", "jobs trace",
     "logs", "nodes", "plan", "recipes list", "recipes schema", "recipes show", "roles",
     "snapshot inspect", "status", "streams list", "usage", "user list",
     "batch list", "batch report", "batch show", "coordinators list", "functions list",

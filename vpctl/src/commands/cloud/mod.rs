@@ -1,5 +1,6 @@
 //! `cloud` deploys a cluster on AWS, from `.env` and `config.yaml`.
 
+mod check;
 mod down;
 mod plan;
 mod rotate_root;
@@ -30,8 +31,9 @@ pub async fn run(screen: &Screen, arguments: CloudArguments) -> Exit {
     // `verify` handles Ctrl-C itself, because it must undo its changes.
     let handles_ctrl_c = matches!(command, CloudCommand::Verify(_));
     let work = async {
-        let connect = connect(directory, screen);
+        let connect = connect(directory.clone(), screen);
         match command {
+            CloudCommand::Check => check::run(&directory, screen),
             CloudCommand::Template => show_template(screen),
             CloudCommand::Up { yes, timeout } => {
                 let cloud = connect.await?;
