@@ -92,7 +92,7 @@ test("the form refuses wrong values before the upload, and edits one upload", as
   const page = await newPage(browser);
   await page.clock.install();
   await openSignedIn(page, harness.url, await harness.createUser("dora"));
-  await page.getByText("Trim, loudness, watermark").click();
+  await page.getByText("Trim, poster, loudness, watermark").click();
   const start = page.getByLabel("Start");
   const end = page.getByLabel("End", { exact: true });
   await start.fill("soon");
@@ -130,5 +130,36 @@ test("the form refuses wrong values before the upload, and edits one upload", as
   assert.deepEqual([watermark.position, watermark.size_percent], ["top-left", 20]);
   assert.ok(await harness.store.head(buckets.results, keys.watermark("dora", watermark.image)));
   await page.getByRole("button", { name: "Clear edits" }).click();
-  await page.getByText("Trim, loudness, watermark").waitFor();
+  await page.getByText("Trim, poster, loudness, watermark").waitFor();
+});
+
+test("a video's page makes a new version, which begins with the edits of the first", async () => {
+  const cookie = await harness.createUser("emil");
+  const { request, sendPart } = createApiClient(harness.url, cookie);
+  const { image } = (await request("POST", "/api/watermarks", { png: png.toString("base64") }))
+    .body;
+  const watermark = { image, position: "center", size_percent: 5 };
+  const edits = { start_s: 61.5, end_s: 90, loudness_lufs: -18, watermark };
+  const file = { name: "a.mp4", bytes: 1, multipart: true, edits };
+  const { upload } = (await request("POST", "/api/uploads", file)).body;
+  await sendPart(upload, 1, new Uint8Array(1));
+  const { job } = (await request("POST", `/api/uploads/${upload}/complete`)).body;
+  await closeJob(harness, job, "done");
+
+  const page = await newPage(browser);
+  await openSignedIn(page, harness.url, cookie);
+  await page.goto(`${harness.url}/videos/${job}`);
+  await page.getByText("Make a new version from the original").click();
+  await page.getByLabel("Poster at").fill("3");
+  await page.getByText("The poster is at 3 s of the original").waitFor();
+  await page.getByLabel("Poster at").fill("1:10");
+  await page.getByLabel("End", { exact: true }).fill("");
+  await page.getByLabel("Recipe").selectOption("hls");
+  assert.deepEqual(await findAccessibilityViolations(page), []);
+
+  await page.getByRole("button", { name: "Make new version" }).click();
+  await page.getByText("Edited: from 1:01.5, poster at 1:10, −18 LUFS, watermark").waitFor();
+  const created = (await request("GET", `/api/jobs/${path.basename(page.url())}`)).body;
+  const expected = { start_s: 61.5, poster_s: 70, loudness_lufs: -18, watermark };
+  assert.deepEqual([created.recipe, created.edits], ["hls", expected]);
 });

@@ -8,6 +8,7 @@ import { addJobs, jobs, removeJob } from "../api/events.ts";
 import { retry } from "../api/retry.ts";
 import { isOwn } from "../api/session.ts";
 import { JobCard } from "../jobs/job-card.tsx";
+import { NewVersionForm } from "../jobs/new-version.tsx";
 import { OutputList } from "../jobs/output-list.tsx";
 import { LinkSection } from "../jobs/share.tsx";
 import { Timeline } from "../jobs/timeline.tsx";
@@ -48,6 +49,7 @@ export function VideoPage({ id }: { id: string }) {
         )}
         {isFinished(job) && <Timeline job={job} />}
       </JobCard>
+      {isOwn(job) && isFinished(job) && <NewVersionForm key={job.job} job={job} />}
       <Details job={job} />
       {isOwn(job) && !job.destination && (
         <LinkSection subject={job} outputCount={job.outputs.length} />

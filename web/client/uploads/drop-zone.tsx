@@ -8,7 +8,7 @@ import { callApi } from "../api/api.ts";
 import { waitForValue } from "../api/wait-for-value.ts";
 import { runAction, showNotices } from "../ui/notices.ts";
 import { navigate } from "../ui/router.tsx";
-import { checkTrim, editsError, takeEdits } from "./edits.tsx";
+import { checkTrim, nextEdits, takeEdits } from "./edits.tsx";
 import { checkFile, pickFiles, readDroppedFiles } from "./file-picker.ts";
 import type { PickedFile } from "./file-picker.ts";
 import { startUploads } from "./uploads.ts";
@@ -21,8 +21,9 @@ const isDragging = signal(false);
 async function addFiles(picked: PickedFile[]): Promise<void> {
   if (!picked.length) return;
   navigate("/");
-  if (editsError.value) {
-    return showNotices(`Nothing was uploaded, because an edit is wrong. ${editsError.value}`);
+  const editsError = nextEdits.error.value;
+  if (editsError) {
+    return showNotices(`Nothing was uploaded, because an edit is wrong. ${editsError}`);
   }
   const problems = await Promise.all(picked.map(({ file }) => checkFile(file) ?? checkTrim(file)));
   const accepted = picked.filter((_, index) => !problems[index]);
@@ -85,6 +86,14 @@ export function useFileDrop(): void {
   }, []);
 }
 
+export function RecipeOptions() {
+  return recipes.value.map(({ name, summary }) => (
+    <option key={name} value={name}>
+      {summary[0]?.toUpperCase() + summary.slice(1)}
+    </option>
+  ));
+}
+
 export function DropZone({ isLarge }: { isLarge: boolean }) {
   return (
     <section
@@ -106,11 +115,7 @@ export function DropZone({ isLarge }: { isLarge: boolean }) {
           localStorage.setItem("recipe", selectedRecipe.value);
         }}
       >
-        {recipes.value.map(({ name, summary }) => (
-          <option key={name} value={name}>
-            {summary[0]?.toUpperCase() + summary.slice(1)}
-          </option>
-        ))}
+        <RecipeOptions />
       </select>
       <button type="button" class="primary" onClick={chooseVideos}>
         Choose videos
