@@ -67,6 +67,8 @@ async fn archive_with(
         duration_s: None,
         planning: None,
         joined: None,
+        has_subtitle_files: false,
+        media_of: None,
         spec: JobSpec { recipe, limits: Limits::default(), source: None },
     };
     put(store, &keys::plan(&job), &json!(plan).to_string()).await;

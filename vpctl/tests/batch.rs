@@ -24,7 +24,11 @@ pub struct Started {
 
 impl Library {
     pub async fn create() -> Self {
-        let library = Self { store: Store::start().await };
+        Self::create_in(Store::start().await).await
+    }
+
+    pub async fn create_in(store: Store) -> Self {
+        let library = Self { store };
         library.store.ship_recipes().await;
         for bucket in ["archive", "site"] {
             library.store.objects.create_bucket(bucket).await.unwrap();
@@ -129,7 +133,7 @@ async fn a_cancelled_batch_is_resumed_with_its_failures_last() {
 #[ignore = "needs the S3 server: run make test"]
 async fn sidecars_hidden_and_excluded_files_are_counted_and_not_tried() {
     let library = Library::create().await;
-    for name in ["._b.mp4", "@eaDir/b.mp4/preview.mp4", "b.en.srt"] {
+    for name in ["._b.mp4", "@eaDir/b.mp4/preview.mp4", "b.xmp"] {
         library.put("archive", &format!("2019/{name}"), "sidecar").await;
     }
     assert_eq!(library.transcode("web").await, NAMES);
@@ -152,7 +156,7 @@ async fn sidecars_hidden_and_excluded_files_are_counted_and_not_tried() {
 #[ignore = "needs the S3 server: run make test"]
 async fn every_source_is_reported_and_its_warnings_outlast_its_batch() {
     let library = Library::create().await;
-    library.put("archive", "2019/z,\"z\".srt", "sidecar").await;
+    library.put("archive", "2019/z,\"z\".xmp", "sidecar").await;
     let batch = library.start("web").await;
     let job = |number| JobId::from_batch(&batch.id, number);
     let warning = json!({"code": "truncated", "message": "Half is missing."});
@@ -184,7 +188,7 @@ async fn every_source_is_reported_and_its_warnings_outlast_its_batch() {
         format!("{SOURCE}/d.mp4,cancelled,5,,{},,", job(3)),
         format!("{SOURCE}/e.mp4,open,5,,{},,", job(4)),
         format!("{SOURCE}/f.mp4,waiting,5,,,,"),
-        format!(r#""{SOURCE}/z,""z"".srt",ignored,7,,,,The file is a sidecar."#),
+        format!(r#""{SOURCE}/z,""z"".xmp",ignored,7,,,,The file is a sidecar."#),
     ];
     assert_eq!(print("report", &batch.id, 0).lines().collect::<Vec<_>>(), expected);
 
@@ -279,6 +283,7 @@ async fn the_job_of_an_item_names_its_batch_and_is_deleted_without_its_source() 
         name: "b.mp4".into(),
         source: Upload { bucket: "archive".into(), key: key.into(), etag: head.etag, size: 5 },
         destination: DESTINATION.parse().unwrap(),
+        subtitles: Vec::new(),
         following: 0,
         is_sample: false,
     };

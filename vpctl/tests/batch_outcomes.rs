@@ -18,6 +18,7 @@ async fn add_job(library: &Library, batch: &Started, number: u64, state: Option<
         source: Upload { bucket: "archive".into(), key: name.clone(), etag: "e".into(), size: 5 },
         name,
         destination: DESTINATION.parse().unwrap(),
+        subtitles: Vec::new(),
         following: 0,
         is_sample: false,
     };

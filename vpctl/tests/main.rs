@@ -7,6 +7,7 @@ mod archive;
 mod audit;
 mod batch;
 mod batch_outcomes;
+mod batch_subtitles;
 mod cluster;
 mod deletion;
 mod functions;

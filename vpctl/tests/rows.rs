@@ -59,6 +59,8 @@ impl Job {
             duration_s: None,
             planning: None,
             joined: None,
+            has_subtitle_files: false,
+            media_of: None,
             spec: JobSpec { recipe, limits: Limits::default(), source: None },
         };
 

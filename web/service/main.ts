@@ -22,6 +22,7 @@ import { JobIndex } from "./jobs/job-index.ts";
 import { Quota } from "./jobs/quota.ts";
 import { listAvailableRecipes } from "./jobs/recipes.ts";
 import { JobSearch } from "./jobs/search.ts";
+import { Subtitles } from "./jobs/subtitles.ts";
 import { Uploads } from "./jobs/uploads.ts";
 import { Watermarks } from "./jobs/watermarks.ts";
 import { Parts } from "./live/archive.ts";
@@ -80,6 +81,7 @@ const app = createApp({
   imports,
   links: new Links({ shares, index, actions, streams }),
   watermarks: new Watermarks(store, buckets.results),
+  subtitles: new Subtitles(store, buckets.results),
   actions,
   files,
   rows,

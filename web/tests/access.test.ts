@@ -72,6 +72,7 @@ const SPECIAL_CASES: Record<string, { parameters?: object; body?: object }> = {
   getStreamArchive: { parameters: { file: "archive.m3u8" } },
   readStreamRows: { parameters: { file: ROWS_NAME } },
   exportStream: { body: interval },
+  addJobSubtitles: { body: { files: [{ name: "a.srt", base64: "AAAA" }] } },
   signPart: { body: { number: 1, crc32: "AAAAAA==" } },
 };
 

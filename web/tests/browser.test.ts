@@ -2,5 +2,6 @@
 // into one file, so that all of these start only once.
 
 import "./browser/uploads.ts";
+import "./browser/subtitles.ts";
 import "./browser/jobs.ts";
 import "./browser/rows.ts";

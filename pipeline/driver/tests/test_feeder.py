@@ -77,6 +77,19 @@ def test_a_job_has_the_same_id_as_in_rust() -> None:
         assert compute_job_id(batch_id, number) == job_id
 
 
+def test_a_reference_has_the_subtitle_files_of_its_item() -> None:
+    pipeline = Pipeline(1)
+    page = json.loads(pipeline.objects[keys.batch_items(BATCH, "0")])
+    page["items"][0]["subtitles"] = [{"name": "0.de.srt", "etag": "abc", "size": 7}]
+    pipeline.objects[keys.batch_items(BATCH, "0")] = to_json(page)
+    pipeline.step()
+
+    item = json.loads(pipeline.objects[keys.reference(FIRST_JOB)])["item"]
+    assert item["subtitles"] == [
+        {"bucket": item["source"]["bucket"], "key": "2019/0.de.srt", "etag": "abc", "size": 7}
+    ]
+
+
 def test_each_item_runs_and_counts_once_while_s3_fails_and_drivers_change(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

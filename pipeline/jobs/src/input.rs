@@ -34,7 +34,12 @@ pub struct Upload {
 impl Upload {
     /// Describes the intermediate file of a recording or an export, which has no bucket of its own.
     pub fn from_joined(job: &JobId, size: u64) -> Self {
-        Self { bucket: String::new(), key: keys::joined(job), etag: String::new(), size }
+        Self::from_result(keys::joined(job), size)
+    }
+
+    /// Describes any object in the results bucket, which is read like a joined file.
+    pub fn from_result(key: String, size: u64) -> Self {
+        Self { bucket: String::new(), key, etag: String::new(), size }
     }
 
     pub fn is_joined(&self) -> bool {
@@ -85,6 +90,9 @@ pub struct BatchItem {
     /// The object's key, without the prefix of the batch's source.
     pub name: String,
     pub source: Upload,
+    /// The subtitle files beside it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub subtitles: Vec<Upload>,
     /// The destination of the whole batch.
     pub destination: Location,
     /// About how many more items will take this job's place in the batch's window.

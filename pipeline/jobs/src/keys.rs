@@ -32,6 +32,8 @@ define_keys! {
     plan(job: &JobId) = "jobs/{job}/plan.json";
     /// Holds the driver's copy of a broadcast's `Plan`, from which it restores a damaged one.
     plan_copy(job: &JobId) = "jobs/{job}/plan-copy.json";
+    /// Holds the job's copy of its `SubtitleBundle`, which does not expire.
+    job_subtitles(job: &JobId) = "jobs/{job}/subtitles.json";
     /// Holds the job's `JobResult`.
     result(job: &JobId) = "jobs/{job}/result.json";
     /// Exists if somebody has asked to cancel the job.
@@ -144,6 +146,8 @@ define_keys! {
     watermark(owner: &str, sha256: &str) = "watermarks/{owner}/{sha256}";
     /// Holds each owner's seconds of CPU time, as one run of the driver has counted them on a day.
     usage(day: &str, run: &str) = "usage/{day}/{run}";
+    /// Holds the `SubtitleBundle` with this SHA-256. It expires like a watermark.
+    subtitles(owner: &str, sha256: &str) = "subtitles/{owner}/{sha256}";
     /// Holds the tar archive with this SHA-256: the speech-to-text runtime or a model.
     speech_archive(sha256: &str) = "captions/{sha256}";
     /// Holds the tar archive with this SHA-256: the packages or the directory of a function.
@@ -158,6 +162,7 @@ pub const NEWEST: &str = "newest/";
 pub const OWNERS: &str = "owners/";
 pub const OUTPUT_SIZES: &str = "output-sizes/";
 pub const USAGE: &str = "usage/";
+pub const RESULTS: &str = "results/";
 pub const STREAMS: &str = "streams/";
 /// The name of the file that [`joined`] holds.
 pub const JOINED_NAME: &str = "joined.mp4";
@@ -178,6 +183,10 @@ pub const RECIPE_METADATA: &str = "vp-recipe";
 pub const RECIPE_VERSION_METADATA: &str = "vp-recipe-version";
 /// The entry in an upload's S3 metadata that holds its `Edits`, as JSON.
 pub const EDITS_METADATA: &str = "vp-edits";
+/// The entry in an upload's S3 metadata that holds the SHA-256 of its `SubtitleBundle`.
+pub const SUBTITLES_METADATA: &str = "vp-subtitles";
+/// The entry in an upload's S3 metadata that names the job whose outputs it copies.
+pub const MEDIA_OF_METADATA: &str = "vp-media-of";
 /// The entry in an upload's S3 metadata that holds its file name, percent-encoded.
 pub const NAME_METADATA: &str = "vp-name";
 /// The entry in an upload's S3 metadata that holds the caller's own `Metadata`, as JSON.

@@ -47,6 +47,12 @@ pub struct Plan<Spec = JobSpec> {
     /// A recording or an export gets this once its segments are joined, if it has further outputs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub joined: Option<Joined>,
+    /// Whether planning has stored subtitle files as an artifact.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_subtitle_files: bool,
+    /// With this, the job encodes nothing, and adds these files to a copy of that job's outputs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub media_of: Option<JobId>,
     /// The recipe, limits and probed source are opaque outside Rust.
     #[schemars(with = "serde_json::Value")]
     pub spec: Spec,

@@ -40,6 +40,12 @@ pub struct Submitted {
     /// The edits as JSON, byte for byte as in the upload's metadata, because the id covers them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub edits: Option<String>,
+    /// The SHA-256 of the owner's bundle of subtitle files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub subtitles: Option<String>,
+    /// A finished job that differs only in its subtitles, so that nothing needs to be encoded.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub media_of: Option<JobId>,
     #[serde(default, skip_serializing_if = "Metadata::is_empty")]
     pub metadata: Metadata,
     pub submitted_unix_ms: u64,
@@ -77,6 +83,8 @@ impl Submitted {
             recipe: recipe.to_owned(),
             recipe_version: None,
             edits,
+            subtitles: None,
+            media_of: None,
             metadata: Metadata::new(),
             submitted_unix_ms,
             upload_ms: None,

@@ -105,6 +105,7 @@ impl Library {
             name: NAME.into(),
             source: Upload { bucket: "archive".into(), key: NAME.into(), etag, size },
             destination: "s3://site/video".parse().unwrap(),
+            subtitles: Vec::new(),
             following: 0,
             is_sample: false,
         };

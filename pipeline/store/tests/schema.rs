@@ -87,6 +87,8 @@ fn list_web_constants() -> Vec<(&'static str, Value)> {
         ("RECIPE_METADATA", json!(keys::RECIPE_METADATA)),
         ("RECIPE_VERSION_METADATA", json!(keys::RECIPE_VERSION_METADATA)),
         ("EDITS_METADATA", json!(keys::EDITS_METADATA)),
+        ("SUBTITLES_METADATA", json!(keys::SUBTITLES_METADATA)),
+        ("MEDIA_OF_METADATA", json!(keys::MEDIA_OF_METADATA)),
         ("NAME_METADATA", json!(keys::NAME_METADATA)),
         ("CALLER_METADATA", json!(keys::CALLER_METADATA)),
         ("MAX_METADATA_BYTES", json!(records::MAX_METADATA_BYTES)),

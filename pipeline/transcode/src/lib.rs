@@ -37,6 +37,7 @@ mod runner;
 mod scratch;
 pub mod segments;
 pub mod store;
+mod subtitles;
 mod task_list;
 mod tasks;
 mod tools;

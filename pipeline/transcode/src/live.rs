@@ -274,6 +274,8 @@ fn build_plan(submitted: &Submitted, input: PlannedInput, spec: JobSpec) -> Plan
         is_import: false,
         destination: None,
         joined: None,
+        has_subtitle_files: false,
+        media_of: None,
         spec,
     }
 }

@@ -11,13 +11,15 @@ use vp_jobs::plan::{PlannedInput, PlannedUpload};
 use vp_jobs::records::Submitted;
 use vp_jobs::tasks::{Task, Tasks};
 use vp_jobs::trace::Period;
-use vp_jobs::{JobId, Plan, Recipe, hash, keys};
+use vp_jobs::{Edits, JobId, Plan, PlanOutline, Recipe, hash, keys};
 use vp_media::container::ReadAt;
 use vp_media::encode::files::WATERMARK;
 use vp_media::model::limits::Limits;
 use vp_media::model::source::Source;
 use vp_media::model::task::JobSpec;
 use vp_media::package::hls;
+use vp_media::plan::chunks::ChunkPlan;
+use vp_media::plan::cost::TASK_OVERHEAD_S;
 use vp_media::plan::indexing::divide_file;
 use vp_media::plan::job::{JobPlan, Probe, scale_limits};
 use vp_media::plan::sample::SamplePlan;
@@ -28,6 +30,7 @@ use crate::failure::Failure;
 use crate::ffprobe::Ffprobe;
 use crate::probe::Prober;
 use crate::scratch::Scratch;
+use crate::subtitles::{self, JobSubtitles};
 use crate::task_list::{create_trial_task, list_indexing_stages, list_tasks};
 use crate::transcoder::Transcoder;
 use crate::upload::{BlockingReader, UploadReader};
@@ -123,6 +126,14 @@ impl Transcoder {
         }
 
         let limits = scale_limits(settings.limits, object.size)?;
+        let subtitles = subtitles::read(&self.store, submitted).await?;
+        let has_subtitle_files = subtitles.is_some();
+        if let Some(earlier) = subtitles::find_reusable(&self.store, submitted).await? {
+            let spec = JobSpec { recipe, limits, source: None };
+            let work = plan_repackaging(submitted, earlier, spec, subtitles)?;
+            return self.store_plan(work, start_unix_ms).await;
+        }
+
         let prober = Prober { ffprobe, upload: object, limits };
         let watermark =
             edits::merge_into_recipe(&*self.store, submitted, &mut recipe, &prober).await?;
@@ -156,6 +167,8 @@ impl Transcoder {
             duration_s: None,
             planning: None,
             joined: None,
+            has_subtitle_files,
+            media_of: None,
             spec: JobSpec { recipe, limits, source: None },
         };
         let mut work = match probe {
@@ -163,7 +176,12 @@ impl Transcoder {
             probe => plan_work(unprobed, probe, indexing)?,
         };
         work.files.extend(watermark.map(|png| (keys::artifact(job, WATERMARK), png)));
+        work.files.extend(subtitles.into_iter().flat_map(|subtitles| subtitles.objects));
+        self.store_plan(work, start_unix_ms).await
+    }
 
+    async fn store_plan(&self, work: PlannedWork, start_unix_ms: u64) -> Result<Job, Failure> {
+        let job = &work.job.plan.job.clone();
         // Nothing would remove the files of a job that has ended while it was probed.
         if self.is_cancelled_or_deleted(job).await? {
             return Err(Failure::Cancelled);
@@ -310,6 +328,44 @@ pub(crate) fn plan_work(
     plan.duration_s = source.as_ref().map(Source::video_duration_s);
     plan.spec.source = source;
     Ok(PlannedWork { job: Job { plan, tasks }, files })
+}
+
+/// Plans a job that adds subtitles to a copy of the outputs of `earlier`. Its upload is not read.
+fn plan_repackaging(
+    submitted: &Submitted,
+    earlier: PlanOutline,
+    mut spec: JobSpec,
+    subtitles: Option<JobSubtitles>,
+) -> Result<PlannedWork, Failure> {
+    let Some(subtitles) = subtitles.filter(|subtitles| subtitles.has_tracks) else {
+        return Err(Failure::bad_video("The subtitle file has no cue that can be used."));
+    };
+    let edits: Edits = serde_json::from_str(submitted.edits.as_deref().unwrap_or("{}"))?;
+    spec.recipe.edits = edits.or(spec.recipe.edits);
+
+    let object = submitted.input.object().ok_or_else(|| Failure::missing("the upload"))?.clone();
+    let upload = PlannedUpload { block_bytes: object.size, block_sha256: Vec::new(), object };
+    let tasks = Tasks {
+        unchunked_reason: Some("only its subtitles change".to_owned()),
+        ..list_tasks(&upload, &ChunkPlan::default(), TASK_OVERHEAD_S, false)
+    };
+    let plan = Plan {
+        job: submitted.job.clone(),
+        owner: earlier.owner,
+        input: PlannedInput::Upload(upload),
+        batch: None,
+        is_import: matches!(submitted.input, JobInput::Import(_)),
+        destination: None,
+        sample_factor: None,
+        outputs: earlier.outputs,
+        duration_s: earlier.duration_s,
+        planning: None,
+        joined: None,
+        has_subtitle_files: true,
+        media_of: Some(earlier.job),
+        spec,
+    };
+    Ok(PlannedWork { job: Job { plan, tasks }, files: subtitles.objects })
 }
 
 /// Leaves the plan to the worker that runs the trial, because Lambda has no encoder. A job that

@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use vp_input::time::parse_whole_seconds;
 use vp_store::search::{Filter, parse_entry};
-use vp_transcode::cli::EditArguments;
+use vp_transcode::cli::{EditArguments, SubtitleArguments, SubtitlePath};
 
 use super::logs::{parse_end, parse_start};
 
 #[derive(Debug, Args)]
 pub struct SubmitArguments {
-    /// Video files
+    /// Video files, and any subtitle files for them
     #[arg(required = true, value_name = "FILE")]
     pub files: Vec<PathBuf>,
     /// Which outputs to make; see `vpctl recipes list`
@@ -35,6 +35,8 @@ pub struct SubmitArguments {
     pub timeout: Option<u64>,
     #[command(flatten)]
     pub edits: EditArguments,
+    #[command(flatten)]
+    pub subtitles: SubtitleArguments,
 }
 
 const ROWS_EXAMPLES: &str = "\
@@ -133,4 +135,15 @@ pub enum JobsCommand {
     },
     /// Make a new job from a finished one's original, also with another recipe or edits
     Retry(RetryArguments),
+    /// Add or replace subtitles in a copy of a finished job, without encoding it again
+    Subtitles {
+        /// Job id (or an unambiguous prefix)
+        job: String,
+        /// Subtitle files, such as talk.de.srt or de=final.vtt
+        #[arg(required = true, value_name = "[LANGUAGE=]FILE")]
+        files: Vec<SubtitlePath>,
+        /// Wait for the results
+        #[arg(short, long)]
+        wait: bool,
+    },
 }

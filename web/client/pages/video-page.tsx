@@ -7,6 +7,7 @@ import { ApiError, callApi } from "../api/api.ts";
 import { addJobs, jobs, removeJob } from "../api/events.ts";
 import { retry } from "../api/retry.ts";
 import { isOwn } from "../api/session.ts";
+import { AddSubtitlesForm } from "../jobs/add-subtitles.tsx";
 import { JobCard } from "../jobs/job-card.tsx";
 import { NewVersionForm } from "../jobs/new-version.tsx";
 import { OutputList } from "../jobs/output-list.tsx";
@@ -50,6 +51,7 @@ export function VideoPage({ id }: { id: string }) {
         {isFinished(job) && <Timeline job={job} />}
       </JobCard>
       {isOwn(job) && isFinished(job) && <NewVersionForm key={job.job} job={job} />}
+      {isOwn(job) && <AddSubtitlesForm key={`subtitles ${job.job}`} job={job} />}
       <Details job={job} />
       {isOwn(job) && !job.destination && (
         <LinkSection subject={job} outputCount={job.outputs.length} />

@@ -11,6 +11,7 @@ import type { Result } from "../player/job.ts";
 import { loadMedia } from "../player/media.ts";
 import type { Tracks } from "../player/media.ts";
 import { Thumbnails } from "../player/thumbnails.tsx";
+import { SubtitleTracks } from "../player/subtitles.tsx";
 import { TrackMenus } from "../player/tracks.tsx";
 import { formatBytes, formatDuration, formatTime } from "../ui/format.ts";
 import { describeError } from "../ui/notices.ts";
@@ -151,6 +152,7 @@ function Media({ result, isEmbedded }: { result: Result; isEmbedded: boolean }) 
       {media?.kind === "audio" && <audio {...mediaProps} />}
       {media && media.kind !== "audio" && (
         <video {...mediaProps} playsinline poster={poster && getOutputUrl(result, poster)}>
+          <SubtitleTracks result={result} source={source} />
           <CaptionsTrack result={result} source={source} />
         </video>
       )}

@@ -12,6 +12,7 @@ import { findOutput, findPlayableOutput, getOutputUrl, toResult } from "./job.ts
 import { loadMedia } from "./media.ts";
 import type { Tracks } from "./media.ts";
 import { Rows } from "./rows.tsx";
+import { SubtitleTracks } from "./subtitles.tsx";
 import { TrackMenus } from "./tracks.tsx";
 
 interface Playback {
@@ -193,6 +194,7 @@ function Media({ job, playback }: { job: Job; playback: Playback }) {
           poster={playback.poster}
           onLoadedMetadata={keepAspectRatio}
         >
+          <SubtitleTracks result={result} source={playback.source} />
           <CaptionsTrack result={result} source={playback.source} />
         </video>
       )}

@@ -11,6 +11,7 @@ import { navigate } from "../ui/router.tsx";
 import { checkTrim, nextEdits, takeEdits } from "./edits.tsx";
 import { checkFile, pickFiles, readDroppedFiles } from "./file-picker.ts";
 import type { PickedFile } from "./file-picker.ts";
+import { attachSubtitles } from "./subtitles.ts";
 import { startUploads } from "./uploads.ts";
 
 export const recipes = signal<Recipe[]>([]);
@@ -25,9 +26,10 @@ async function addFiles(picked: PickedFile[]): Promise<void> {
   if (editsError) {
     return showNotices(`Nothing was uploaded, because an edit is wrong. ${editsError}`);
   }
-  const problems = await Promise.all(picked.map(({ file }) => checkFile(file) ?? checkTrim(file)));
-  const accepted = picked.filter((_, index) => !problems[index]);
-  showNotices(...problems.flatMap((sentence) => sentence ?? []));
+  const { videos, problems: subtitleProblems } = await attachSubtitles(picked);
+  const problems = await Promise.all(videos.map(({ file }) => checkFile(file) ?? checkTrim(file)));
+  const accepted = videos.filter((_, index) => !problems[index]);
+  showNotices(...problems.flatMap((sentence) => sentence ?? []), ...subtitleProblems);
   // Files can be dropped before the service has sent the recipes.
   if (accepted.length) {
     await startUploads(accepted, await waitForValue(selectedRecipe), await takeEdits());
@@ -103,8 +105,8 @@ export function DropZone({ isLarge }: { isLarge: boolean }) {
       <div>
         <b>{isDragging.value ? "Drop to upload" : "Drop videos anywhere"}</b>
         <small>
-          Up to {MAX_UPLOAD_GB} GB per file. If you close this page, uploads resume when you come
-          back.
+          Up to {MAX_UPLOAD_GB} GB per file. Subtitle files can come with them. If you close this
+          page, uploads resume when you come back.
         </small>
       </div>
       <select

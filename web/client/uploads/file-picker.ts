@@ -1,11 +1,14 @@
 // Files that the person chooses or drops. Where the browser gives a handle, the web app can open
 // the file again after a reload.
 
+import { isSubtitleFile, SUBTITLE_EXTENSIONS } from "../../service/model/subtitles.ts";
 import { MAX_UPLOAD_GB } from "../../service/model/upload-limit.ts";
 
 export interface PickedFile {
   file: File;
   handle?: FileSystemFileHandle;
+  /** Where it is in a dropped directory, with a slash at the end. */
+  directory?: string;
 }
 
 const EXTENSIONS =
@@ -34,7 +37,8 @@ function pickFilesWithInput(): Promise<PickedFile[]> {
     const input = document.createElement("input");
     input.type = "file";
     input.multiple = true;
-    input.accept = `video/*,audio/*,.${EXTENSIONS.replaceAll(" ", ",.")}`;
+    const extensions = [...EXTENSIONS.split(" "), ...SUBTITLE_EXTENSIONS];
+    input.accept = `video/*,audio/*,.${extensions.join(",.")}`;
     input.onchange = () => resolve([...(input.files ?? [])].map((file) => ({ file })));
     input.oncancel = () => resolve([]);
     input.click();
@@ -64,13 +68,20 @@ export async function readDroppedFiles(transfer: DataTransfer): Promise<PickedFi
   return picked.flat();
 }
 
-async function readDirectory(directory: FileSystemDirectoryHandle): Promise<PickedFile[]> {
+async function readDirectory(
+  handle: FileSystemDirectoryHandle,
+  parent = "",
+): Promise<PickedFile[]> {
+  const directory = `${parent}${handle.name}/`;
   const picked: PickedFile[] = [];
-  for await (const entry of directory.values()) {
+  for await (const entry of handle.values()) {
     if (entry instanceof FileSystemDirectoryHandle) {
-      picked.push(...(await readDirectory(entry)));
-    } else if (entry instanceof FileSystemFileHandle && VIDEO_NAME.test(entry.name)) {
-      picked.push({ file: await entry.getFile(), handle: entry });
+      picked.push(...(await readDirectory(entry, directory)));
+    } else if (
+      entry instanceof FileSystemFileHandle &&
+      (VIDEO_NAME.test(entry.name) || isSubtitleFile(entry.name))
+    ) {
+      picked.push({ file: await entry.getFile(), handle: entry, directory });
     }
   }
   return picked;

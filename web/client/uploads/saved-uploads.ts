@@ -1,7 +1,7 @@
 // Unfinished uploads, kept in the browser's database, so that they resume when the web app is
 // opened again.
 
-import type { Edits } from "../../service/model/schema.ts";
+import type { Edits, SubtitleFile } from "../../service/model/schema.ts";
 
 export interface SavedUpload {
   id: string;
@@ -15,6 +15,7 @@ export interface SavedUpload {
   type: string;
   recipe: string;
   edits: Edits;
+  subtitles?: SubtitleFile[];
   startedUnixMs: number;
   isPaused: boolean;
   /** Lets the web app open the file again. Only some browsers have handles. */

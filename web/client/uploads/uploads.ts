@@ -1,16 +1,22 @@
 // The queue of uploads. They survive a reload, because IndexedDB has their list and S3 their parts.
 
 import { signal } from "@preact/signals";
-import type { Edits, JobReference, Upload, UploadedParts } from "../../service/model/schema.ts";
+import type {
+  Edits,
+  JobReference,
+  StoredSubtitles,
+  Upload,
+  UploadedParts,
+} from "../../service/model/schema.ts";
 import { ApiError, callApi } from "../api/api.ts";
 import { retry } from "../api/retry.ts";
 import { user } from "../api/session.ts";
 import { waitForValue } from "../api/wait-for-value.ts";
 import { preloadPlayer } from "../player/media.ts";
-import type { PickedFile } from "./file-picker.ts";
 import { FileGoneError, sendParts } from "./multipart.ts";
 import { savedUploads } from "./saved-uploads.ts";
 import type { SavedUpload } from "./saved-uploads.ts";
+import type { PickedVideo } from "./subtitles.ts";
 
 /** Further files wait, so that the first ones arrive and can be transcoded early. */
 const MAX_ACTIVE_UPLOADS = 2;
@@ -90,10 +96,11 @@ function hasOtherEdits(edits: Edits, earlier: SavedUpload): boolean {
   return JSON.stringify({ ...earlier.edits, ...edits }) !== JSON.stringify(earlier.edits);
 }
 
-function findEarlierUpload(file: File, edits: Edits): Entry | undefined {
+function findEarlierUpload({ file, subtitles }: PickedVideo, edits: Edits): Entry | undefined {
   return [...entries.values()].find(
     ({ saved }) =>
       !hasOtherEdits(edits, saved) &&
+      (!subtitles.length || JSON.stringify(subtitles) === JSON.stringify(saved.subtitles)) &&
       saved.name === file.name &&
       saved.bytes === file.size &&
       saved.modified === file.lastModified &&
@@ -103,14 +110,15 @@ function findEarlierUpload(file: File, edits: Edits): Entry | undefined {
 
 /** Starts an upload for each file, or resumes the file's earlier upload. */
 export async function startUploads(
-  picked: PickedFile[],
+  picked: PickedVideo[],
   recipe: string,
   edits: Edits,
 ): Promise<void> {
   // A file can be dropped before the service has said who is signed in.
   const owner = await waitForValue(user);
-  for (const { file, handle } of picked) {
-    const existing = findEarlierUpload(file, edits);
+  for (const video of picked) {
+    const { file, handle, subtitles } = video;
+    const existing = findEarlierUpload(video, edits);
     if (existing) {
       if (!existing.file) {
         existing.file = file;
@@ -129,6 +137,7 @@ export async function startUploads(
       type: file.type,
       recipe,
       edits,
+      subtitles,
       startedUnixMs: Date.now(),
       isPaused: false,
       ...(handle ? { handle } : {}),
@@ -281,7 +290,11 @@ async function sendFile(entry: Entry, signal: AbortSignal): Promise<string> {
   entry.file ??= await reopenFile(saved);
 
   if (!saved.upload) {
-    const body = { name, bytes, type, recipe, edits, multipart: true };
+    const files = saved.subtitles ?? [];
+    const store = () => callApi<StoredSubtitles>("POST", "/api/subtitles", { files }, signal);
+    const stored = files.length ? await retry(store, { signal, onWaiting }) : {};
+
+    const body = { name, bytes, type, recipe, edits, ...stored, multipart: true };
     const begin = () => callApi<Upload>("POST", "/api/uploads", body, signal);
     const { upload, part_bytes } = await retry(begin, { signal, onWaiting });
     saved.upload = upload;

@@ -5,6 +5,7 @@ export const ERROR_CODES = {
   400: [
     "bad-edits",
     "bad-request",
+    "bad-subtitles",
     "bad-watermark",
     "empty-file",
     "part-unknown",
@@ -50,6 +51,7 @@ export const ERROR_CODES = {
     "job-delivered",
     "job-finished",
     "job-open",
+    "job-without-video",
     "live-off",
     "parts-missing",
     "provider-refused",

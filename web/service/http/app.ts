@@ -11,7 +11,6 @@ import { log } from "../common/log.ts";
 import { limitOpenRequests, limitPipelining, limitRequestRate } from "../common/open-requests.ts";
 import { getOrigin, identifyClient, isSecure } from "../common/proxies.ts";
 import type { FileResponse, TextFile } from "../content/job-files.ts";
-import { MAX_IMAGE_BYTES } from "../model/edits.ts";
 import { Empty } from "../model/schema.ts";
 import type { ErrorBody } from "../model/schema.ts";
 import { sha256 } from "../storage/ids.ts";
@@ -24,8 +23,6 @@ import type { Route, Services } from "./route.ts";
 import { createRoutes } from "./routes.ts";
 import { addOidcRoutes, authenticate, getBearerToken, isReadOnly } from "./session.ts";
 
-/** Base64 needs four characters for three bytes. */
-const MAX_WATERMARK_BODY = MAX_BODY_BYTES + Math.ceil((MAX_IMAGE_BYTES * 4) / 3);
 const ANONYMOUS: Caller = { owner: "", grant: { epoch: 0 } };
 /** The client shows each of these, and no other site may put them into a frame. */
 const PAGES = ["/", "/videos/:job", "/streams", "/streams/:stream", "/links", "/cluster"];
@@ -169,7 +166,8 @@ async function handleRoute(
   }
 
   const query = readQuery(context);
-  const maxBodyBytes = route.path === "/api/watermarks" ? MAX_WATERMARK_BODY : MAX_BODY_BYTES;
+  // Base64 needs four characters for three bytes.
+  const maxBodyBytes = MAX_BODY_BYTES + Math.ceil(((route.fileBytes ?? 0) * 4) / 3);
   const body =
     route.method === "GET" ? undefined : await readBody(context, route.body ?? Empty, maxBodyBytes);
   audit.addFields(body);

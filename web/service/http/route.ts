@@ -13,6 +13,7 @@ import type { Imports } from "../jobs/imports.ts";
 import type { JobIndex } from "../jobs/job-index.ts";
 import type { Quota } from "../jobs/quota.ts";
 import type { JobSearch } from "../jobs/search.ts";
+import type { Subtitles } from "../jobs/subtitles.ts";
 import type { Uploads } from "../jobs/uploads.ts";
 import type { Watermarks } from "../jobs/watermarks.ts";
 import type { Streams } from "../live/streams.ts";
@@ -58,6 +59,8 @@ interface Operation<Query, Body, Result> {
   access?: Access;
   query?: Query;
   body?: Body;
+  /** The body may exceed the usual limit by files of this size, which it has in Base64. */
+  fileBytes?: number;
   /** Whether a request with the same `Idempotency-Key` and body returns the first one's result. */
   isRepeatable?: boolean;
   response: Result;
@@ -85,6 +88,7 @@ export interface Services {
   streams: Streams;
   content: StreamContent;
   watermarks: Watermarks;
+  subtitles: Subtitles;
 }
 
 type ResultOf<Kind> = Kind extends z.ZodType

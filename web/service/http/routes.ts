@@ -5,7 +5,7 @@ import { hideInstances, Trace } from "../content/traces.ts";
 import { encodeEdits } from "../jobs/job.ts";
 import { describeRecipe, findRecipe } from "../jobs/recipes.ts";
 import { JobsQuery } from "../jobs/search.ts";
-import { mergeEdits } from "../model/edits.ts";
+import { MAX_IMAGE_BYTES, mergeEdits } from "../model/edits.ts";
 import {
   Cluster,
   ClusterHistory,
@@ -16,6 +16,7 @@ import {
   JobReference,
   Me,
   NewImport,
+  NewSubtitles,
   NewUpload,
   NewWatermark,
   PartRequest,
@@ -23,10 +24,12 @@ import {
   Recipe,
   Retry,
   RowsPage,
+  StoredSubtitles,
   Upload,
   UploadedParts,
   Watermark,
 } from "../model/schema.ts";
+import { MAX_SUBTITLE_BYTES } from "../model/subtitles.ts";
 import { restrictCluster } from "./cluster.ts";
 import { streamEvents } from "./events.ts";
 import { defineLinkRoutes } from "./link-routes.ts";
@@ -50,6 +53,7 @@ export function createRoutes(services: Services): Route[] {
   return [
     ...defineUploadRoutes(services),
     ...defineJobRoutes(services),
+    ...defineSubtitleRoutes(services),
     ...defineResultRoutes(services),
     ...defineStreamRoutes(services),
     ...defineLinkRoutes(services),
@@ -135,7 +139,7 @@ function defineInfoRoutes(services: Services): Route[] {
   ];
 }
 
-function defineUploadRoutes({ uploads, recipes, watermarks }: Services): Route[] {
+function defineUploadRoutes({ uploads, recipes, watermarks, subtitles }: Services): Route[] {
   return [
     defineRoute(
       {
@@ -151,6 +155,7 @@ function defineUploadRoutes({ uploads, recipes, watermarks }: Services): Route[]
         const { owner, body } = request;
         const recipe = findRecipe(await recipes(), body.recipe);
         await watermarks.validateEdits(owner, body.edits ?? {});
+        await subtitles.validate(owner, body.subtitles);
         return uploads.begin(owner, body, recipe, request);
       },
     ),
@@ -219,6 +224,7 @@ function defineUploadRoutes({ uploads, recipes, watermarks }: Services): Route[]
         path: "/api/watermarks",
         summary: "Stores the image of a watermark, for the edits of uploads.",
         body: NewWatermark,
+        fileBytes: MAX_IMAGE_BYTES,
         response: Watermark,
       },
       async ({ owner, body }) => ({
@@ -234,6 +240,7 @@ function defineJobRoutes({
   imports,
   recipes,
   watermarks,
+  subtitles,
   links,
 }: Services): Route[] {
   return [
@@ -262,6 +269,7 @@ function defineJobRoutes({
         const { source, destination, metadata, edits = {} } = body;
         const recipe = findRecipe(await recipes(), body.recipe);
         await watermarks.validateEdits(owner, edits);
+        await subtitles.validate(owner, body.subtitles);
 
         const wanted = {
           source,
@@ -270,6 +278,7 @@ function defineJobRoutes({
           recipe: recipe.name,
           recipe_version: recipe.version,
           edits: encodeEdits(edits),
+          subtitles: body.subtitles,
         };
         return { job: await imports.submit(owner, wanted, requestDigest) };
       },
@@ -327,6 +336,39 @@ function defineJobRoutes({
         request.audit.addFields({ file });
         return {};
       },
+    ),
+  ];
+}
+
+function defineSubtitleRoutes({ actions, subtitles }: Services): Route[] {
+  return [
+    defineRoute(
+      {
+        id: "storeSubtitles",
+        method: "POST",
+        path: "/api/subtitles",
+        summary: "Stores the subtitle files of one video, for its upload or import.",
+        body: NewSubtitles,
+        fileBytes: MAX_SUBTITLE_BYTES,
+        response: StoredSubtitles,
+      },
+      async ({ owner, body }) => ({ subtitles: await subtitles.add(owner, body.files) }),
+    ),
+    defineRoute(
+      {
+        id: "addJobSubtitles",
+        method: "POST",
+        path: `${JOB}/subtitles`,
+        summary:
+          "Makes a new job that copies the outputs of a finished one, and adds these subtitles " +
+          "or replaces those of the same language.",
+        body: NewSubtitles,
+        fileBytes: MAX_SUBTITLE_BYTES,
+        response: JobReference,
+      },
+      async ({ owner, parameter, body }) => ({
+        job: await actions.addSubtitles(owner, parameter("job"), body.files),
+      }),
     ),
   ];
 }

@@ -6,7 +6,7 @@ import { Shares, toShareTarget } from "../access/shares.ts";
 import { ApiError } from "../common/api-error.ts";
 import { waitBriefly } from "../common/concurrency.ts";
 import { isFinished } from "../model/job-state.ts";
-import type { Edits, Job } from "../model/schema.ts";
+import type { Edits, Job, SubtitleFile } from "../model/schema.ts";
 import {
   computeBroadcastJobId,
   isJobId,
@@ -38,6 +38,7 @@ import { OPEN_MAX_AGE_MS } from "./job-index.ts";
 import type { JobIndex } from "./job-index.ts";
 import type { Quota } from "./quota.ts";
 import { Retries } from "./retries.ts";
+import { Subtitles } from "./subtitles.ts";
 
 /** The outputs of a job that is done never change, and neither do the playlists of a preview. */
 export const IMMUTABLE_MAX_AGE_MS = 60_000;
@@ -51,6 +52,8 @@ export interface Changes {
   recipe?: CatalogEntry | undefined;
   /** These are all of its edits. */
   edits?: Edits | undefined;
+  /** These files join those of the job, whose outputs are then only copied. */
+  subtitles?: SubtitleFile[];
 }
 
 type Export = Omit<Broadcast, "started_unix_ms"> &
@@ -70,6 +73,7 @@ export class JobActions {
   readonly #shares: Shares;
   readonly #index: JobIndex;
   readonly #imports: Imports;
+  readonly #subtitles: Subtitles;
   readonly #quota: Quota;
   readonly #retries: Retries;
   readonly #buckets: Dependencies["buckets"];
@@ -79,6 +83,7 @@ export class JobActions {
     this.#shares = new Shares(store, buckets.cluster, accounts);
     this.#index = index;
     this.#imports = imports;
+    this.#subtitles = new Subtitles(store, buckets.results);
     this.#quota = quota;
     this.#retries = new Retries(store, index, buckets.results);
     this.#buckets = buckets;
@@ -162,11 +167,25 @@ export class JobActions {
     return this.#retries.ensure(id, changes, (request) => this.#resubmit(job, changes, request));
   }
 
+  /** Returns the new job that has the outputs of this one, with these subtitles. */
+  async addSubtitles(owner: string, id: string, subtitles: SubtitleFile[]): Promise<string> {
+    const job = await this.getOwned(owner, id);
+    const hasVideo = job.outputs.some(({ name }) => /\.(mp4|m3u8)$/.test(name));
+    if (isFinished(job) && !(job.state === "done" && (hasVideo || job.destination))) {
+      const message = "This job has made no video that could have subtitles.";
+      throw new ApiError(409, "job-without-video", message);
+    }
+    return this.retry(owner, id, { subtitles });
+  }
+
   async #resubmit(job: Job, changes: Changes, request: string): Promise<string> {
     const { job: id, owner } = job;
     const submitted = this.#index.cachedSubmission(id);
     if (!submitted) throw new ApiError(410, "source-gone", SOURCE_GONE);
-    const settings = applyChanges(submitted, changes);
+    // A job that has ended without a plan has no copy of its files.
+    const subtitles = (await this.#subtitles.renew(job, changes.subtitles)) ?? submitted.subtitles;
+    const extras = { subtitles, media_of: changes.subtitles && id };
+    const settings = { ...applyChanges(submitted, changes), ...extras };
 
     if (isImport(submitted)) {
       const source = formatUrl({ bucket: submitted.source.bucket, prefix: submitted.source.key });
@@ -181,8 +200,8 @@ export class JobActions {
     }
     if (isFromStream(submitted)) {
       // The stream's recipe has shaped the recording already.
-      const base = { recipe: DEFAULT_RECIPE };
-      return this.#submitCopy(job, this.#findRecording(job), applyChanges(base, changes), request);
+      const plain = { ...applyChanges({ recipe: DEFAULT_RECIPE }, changes), ...extras };
+      return this.#submitCopy(job, this.#findRecording(job), plain, request);
     }
 
     const original = await this.#findOriginal(id);
@@ -309,15 +328,16 @@ export class JobActions {
     await this.#store.delete(this.#buckets.cluster, [keys.deletion(id)]);
   }
 
-  /** Deletes what an owner has besides jobs: the images of watermarks, and the search index. */
+  /** Deletes what an owner has besides jobs: watermarks, subtitle files and the search index. */
   async removeOwnerData(owner: string): Promise<void> {
     await this.#store.deleteAll(this.#buckets.results, keys.watermark(owner, ""));
+    await this.#store.deleteAll(this.#buckets.results, keys.subtitles(owner, ""));
     await this.#store.delete(this.#buckets.cluster, [keys.search_index(owner)]);
   }
 }
 
-function hasChanges({ recipe, edits }: Changes): boolean {
-  return recipe !== undefined || edits !== undefined;
+function hasChanges(changes: Changes): boolean {
+  return Object.values(changes).some((change) => change !== undefined);
 }
 
 function applyChanges(old: Settings, { recipe, edits }: Changes): Settings {

@@ -17,7 +17,7 @@ const MAX_PREFIX_BYTES = 890;
 
 export interface ImportRequest extends Pick<
   Submitted,
-  "recipe" | "recipe_version" | "edits" | "metadata"
+  "recipe" | "recipe_version" | "edits" | "subtitles" | "media_of" | "metadata"
 > {
   /** Both are written as s3://BUCKET/PATH. */
   source: string;

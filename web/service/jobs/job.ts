@@ -7,7 +7,7 @@ import { isPlayable } from "../live/playlists.ts";
 import type { Window } from "../live/window.ts";
 import { Edits } from "../model/schema.ts";
 import type { Job, JobState, Metadata, NewUpload } from "../model/schema.ts";
-import { computeUploadJobId, encodeFileName, encodeMetadata } from "../storage/ids.ts";
+import { computeUploadJobId, encodeFileName, encodeMetadata, isJobId } from "../storage/ids.ts";
 import type { JobSettings } from "../storage/ids.ts";
 import {
   formatUrl,
@@ -24,9 +24,11 @@ import {
   MAX_METADATA_BYTES,
   RETRYABLE_CODES,
   EDITS_METADATA,
+  MEDIA_OF_METADATA,
   NAME_METADATA,
   RECIPE_METADATA,
   RECIPE_VERSION_METADATA,
+  SUBTITLES_METADATA,
 } from "../storage/records.ts";
 import type {
   CatalogEntry,
@@ -156,7 +158,12 @@ function getState({ plan, result, closed }: Records): JobState {
 }
 
 export function buildUploadMetadata(
-  { name, edits = {}, metadata = {} }: Pick<NewUpload, "name" | "edits" | "metadata">,
+  {
+    name,
+    edits = {},
+    subtitles,
+    metadata = {},
+  }: Pick<NewUpload, "name" | "edits" | "subtitles" | "metadata">,
   recipe: CatalogEntry,
 ): Record<string, string> {
   const entries: Record<string, string> = {};
@@ -165,6 +172,7 @@ export function buildUploadMetadata(
     recipe: recipe.name,
     recipe_version: recipe.version,
     edits: encodeEdits(edits),
+    subtitles,
   };
   return applySettings(entries, name, settings);
 }
@@ -174,18 +182,29 @@ export function encodeEdits(edits: Edits): string | undefined {
   return Object.keys(edits).length ? JSON.stringify(edits) : undefined;
 }
 
-export type Settings = Pick<Submitted, "recipe" | "recipe_version" | "edits">;
+export type Settings = Pick<
+  Submitted,
+  "recipe" | "recipe_version" | "edits" | "subtitles" | "media_of"
+>;
 
 /** Returns the metadata of an upload with this file name and these settings instead of its own. */
 export function applySettings(
   metadata: Record<string, string>,
   name: string,
-  { recipe, recipe_version, edits }: Settings,
+  settings: Settings,
 ): Record<string, string> {
-  const entries: Record<string, string> = { ...metadata, [RECIPE_METADATA]: recipe };
-  for (const key of [NAME_METADATA, RECIPE_VERSION_METADATA, EDITS_METADATA]) delete entries[key];
-  if (recipe_version) entries[RECIPE_VERSION_METADATA] = recipe_version;
-  if (edits) entries[EDITS_METADATA] = edits;
+  const entries = { ...metadata };
+  for (const [key, value] of [
+    [NAME_METADATA, undefined],
+    [RECIPE_METADATA, settings.recipe],
+    [RECIPE_VERSION_METADATA, settings.recipe_version],
+    [EDITS_METADATA, settings.edits],
+    [SUBTITLES_METADATA, settings.subtitles],
+    [MEDIA_OF_METADATA, settings.media_of],
+  ] as const) {
+    if (value) entries[key] = value;
+    else delete entries[key];
+  }
 
   const usedBytes = [NAME_METADATA, ...Object.entries(entries).flat()].join("").length;
   return { ...entries, [NAME_METADATA]: shortenFileName(name, MAX_S3_METADATA_BYTES - usedBytes) };
@@ -231,6 +250,7 @@ export function describeUpload(
   const { etag, bytes, metadata } = head;
   const recipe = metadata[RECIPE_METADATA] || DEFAULT_RECIPE;
   const edits = metadata[EDITS_METADATA] || undefined;
+  const mediaOf = metadata[MEDIA_OF_METADATA] ?? "";
   return {
     job: computeUploadJobId(bucket, key, etag, { recipe, edits }),
     bucket,
@@ -242,6 +262,8 @@ export function describeUpload(
     recipe,
     recipe_version: metadata[RECIPE_VERSION_METADATA] || undefined,
     edits,
+    subtitles: metadata[SUBTITLES_METADATA] || undefined,
+    media_of: isJobId(mediaOf) ? mediaOf : undefined,
     metadata: parseMetadata(metadata[CALLER_METADATA]),
     submitted_unix_ms: Date.now(),
   };

@@ -79,6 +79,22 @@ export const Watermark = z.object({
   image: z.string().describe("the image's id for edits, valid for 90 days"),
 });
 
+export const SubtitleFile = z.strictObject({
+  name: z.string().max(255).describe("such as talk.de.srt, which tells its format and language"),
+  language: z
+    .string()
+    .regex(/^[A-Za-z][\w. -]{1,47}$/, "expected a language such as de, German or pt-BR.forced")
+    .optional()
+    .describe("such as de or pt-BR.forced. It counts instead of the language in `name`"),
+  base64: z.base64().describe("the bytes of the file, in any text encoding"),
+});
+export const NewSubtitles = z.strictObject({
+  files: z.array(SubtitleFile).min(1).describe("at most 64 files with 8 MB together"),
+});
+export const StoredSubtitles = z.object({
+  subtitles: z.string().describe("the files' id for an upload or an import, valid for 90 days"),
+});
+
 export const JobState = z.enum([
   "uploaded",
   "queued",
@@ -385,6 +401,11 @@ export const JobPage = z.object({
 const JobSettings = z.strictObject({
   recipe: z.string().max(64).default(DEFAULT_RECIPE),
   edits: Edits.optional(),
+  subtitles: z
+    .string()
+    .regex(/^[0-9a-f]{64}$/)
+    .optional()
+    .describe("the id that POST /api/subtitles has returned"),
   metadata: Metadata.optional(),
 });
 
@@ -491,6 +512,8 @@ export const StreamMessage = createMessage(
 );
 
 export type Edits = z.infer<typeof Edits>;
+export type SubtitleFile = z.infer<typeof SubtitleFile>;
+export type StoredSubtitles = z.infer<typeof StoredSubtitles>;
 export type Watermark = z.infer<typeof Watermark>;
 export type NewUpload = z.infer<typeof NewUpload>;
 export type Me = z.infer<typeof Me>;

@@ -17,6 +17,8 @@ export const SHARED = "shared";
 export const RECIPE_METADATA = "vp-recipe";
 export const RECIPE_VERSION_METADATA = "vp-recipe-version";
 export const EDITS_METADATA = "vp-edits";
+export const SUBTITLES_METADATA = "vp-subtitles";
+export const MEDIA_OF_METADATA = "vp-media-of";
 export const NAME_METADATA = "vp-name";
 export const CALLER_METADATA = "vp-metadata";
 export const MAX_METADATA_BYTES = 800;
@@ -259,12 +261,16 @@ export interface Plan {
   destination?: Location | null;
   // The duration is unknown for a broadcast, and for an upload that is not probed yet.
   duration_s?: number | null;
+  // Whether planning has stored subtitle files as an artifact.
+  has_subtitle_files?: boolean;
   input: PlannedInput;
   // The input is a single object in an operator's own bucket.
   is_import?: boolean;
   job: JobId;
   // A recording or an export gets this once its segments are joined, if it has further outputs.
   joined?: Joined | null;
+  // With this, the job encodes nothing, and adds these files to a copy of that job's outputs.
+  media_of?: JobId | null;
   // The outputs are in the order of the recipe.
   outputs: PlannedOutput[];
   owner: string;
@@ -419,11 +425,15 @@ export type Submitted = (Upload | Broadcast | Import) & {
   // The name that the uploader gave the file, of which the key keeps only safe characters.
   file_name?: string | null;
   job: JobId;
+  // A finished job that differs only in its subtitles, so that nothing needs to be encoded.
+  media_of?: JobId | null;
   metadata?: Record<string, string>;
   recipe: string;
   // Without a version, the job gets the one that is current when it is planned.
   recipe_version?: string | null;
   submitted_unix_ms: number;
+  // The SHA-256 of the owner's bundle of subtitle files.
+  subtitles?: string | null;
   // How long the upload took, which only the uploading client knows.
   upload_ms?: number | null;
 };
@@ -483,10 +493,10 @@ export interface VideoSummary {
 // The kind of a warning. Code branches on this, and people read the message.
 export type WarningCode =
   "truncated" | "damaged_track" | "damaged_timestamps" | "programs_left_out" |
-  "video_left_out" | "audio_left_out" | "subtitles_left_out" | "too_many_tracks" |
-  "channels_guessed" | "dolby_vision" | "alpha_ignored" | "closed_captions_lost" |
-  "loudness_missed" | "no_captions" | "live_input_lost" | "not_recorded" |
-  "function_failed" | "leftover_files";
+  "video_left_out" | "audio_left_out" | "subtitles_left_out" | "subtitle_file_lost" |
+  "too_many_tracks" | "channels_guessed" | "dolby_vision" | "alpha_ignored" |
+  "closed_captions_lost" | "loudness_missed" | "no_captions" | "live_input_lost" |
+  "not_recorded" | "function_failed" | "leftover_files";
 
 export interface WindowSegment {
   // The disposable renditions from this one on exist, and so does the result of any transform.

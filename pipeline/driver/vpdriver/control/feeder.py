@@ -31,6 +31,7 @@ from vpdriver.storage.batch_records import (
     ItemFailure,
     ItemPage,
     ItemWarnings,
+    ListedFile,
     ListedItem,
     Reference,
 )
@@ -306,21 +307,23 @@ class RunningBatch:
     def _build_reference(self, number: int, window: int) -> Reference:
         batch = self.record
         listed = self._get_item(number)
-        source = Upload(
-            bucket=batch["source"]["bucket"],
-            key=batch["source"]["prefix"] + listed["name"],
-            etag=listed["etag"],
-            size=listed["size"],
-        )
+
+        def locate(file: ListedItem | ListedFile) -> Upload:
+            bucket = batch["source"]["bucket"]
+            key = batch["source"]["prefix"] + file["name"]
+            return Upload(bucket=bucket, key=key, etag=file["etag"], size=file["size"])
+
         item = BatchItem(
             batch=self.id,
             number=number,
             name=listed["name"],
-            source=source,
+            source=locate(listed),
             destination=batch["destination"],
             following=(batch["item_count"] - number - 1) // window,
             is_sample=batch["is_sample"],
         )
+        if subtitles := listed.get("subtitles"):
+            item["subtitles"] = [locate(file) for file in subtitles]
         return Reference(item=item, recipe=batch["recipe"], recipe_version=batch["recipe_version"])
 
     def _get_item(self, number: int) -> ListedItem:

@@ -28,6 +28,12 @@ class Batch(TypedDict):
     skipped_warned: int
     source: Location
     started_unix_ms: int
+    # So many of the `ignored` objects are such files.
+    subtitles: NotRequired[int]
+    # Whether an output of the recipe has subtitles, so that videos get the files beside them.
+    takes_subtitles: NotRequired[bool]
+    # So many others are subtitle files that match no video.
+    unmatched_subtitles: NotRequired[int]
 
 
 # An object in an operator's own bucket. It is kept apart from uploads, which vp may delete.
@@ -45,6 +51,8 @@ class BatchItem(TypedDict):
     name: str
     number: int
     source: Upload
+    # The subtitle files beside it.
+    subtitles: NotRequired[list[Upload]]
 
 
 # How far a batch is. An item before `next_item` is done, unless it is open, is cancelled or has
@@ -103,6 +111,14 @@ class ItemWarnings(TypedDict):
     warnings: list[JobWarning]
 
 
+# An object that belongs to an item. Its fields are like those of the item.
+@final
+class ListedFile(TypedDict):
+    etag: str
+    name: str
+    size: int
+
+
 # The version that an object had when its batch was started.
 @final
 class ListedItem(TypedDict):
@@ -112,6 +128,8 @@ class ListedItem(TypedDict):
     name: str
     # The object's size in bytes.
     size: int
+    # Its subtitle files, ordered by their names.
+    subtitles: NotRequired[list[ListedFile]]
 
 
 # Takes the place of an upload for an item: the S3 event of this record begins its job.

@@ -28,6 +28,11 @@ def plan_copy(job: str) -> str:
     return f"jobs/{job}/plan-copy.json"
 
 
+# Holds the job's copy of its `SubtitleBundle`, which does not expire.
+def job_subtitles(job: str) -> str:
+    return f"jobs/{job}/subtitles.json"
+
+
 # Holds the job's `JobResult`.
 def result(job: str) -> str:
     return f"jobs/{job}/result.json"
@@ -296,6 +301,11 @@ def watermark(owner: str, sha256: str) -> str:
 # Holds each owner's seconds of CPU time, as one run of the driver has counted them on a day.
 def usage(day: str, run: str) -> str:
     return f"usage/{day}/{run}"
+
+
+# Holds the `SubtitleBundle` with this SHA-256. It expires like a watermark.
+def subtitles(owner: str, sha256: str) -> str:
+    return f"subtitles/{owner}/{sha256}"
 
 
 # Holds the tar archive with this SHA-256: the speech-to-text runtime or a model.

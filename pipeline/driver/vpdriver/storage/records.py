@@ -239,12 +239,16 @@ class Plan(TypedDict):
     destination: NotRequired[Location | None]
     # The duration is unknown for a broadcast, and for an upload that is not probed yet.
     duration_s: NotRequired[float | None]
+    # Whether planning has stored subtitle files as an artifact.
+    has_subtitle_files: NotRequired[bool]
     input: PlannedInput
     # The input is a single object in an operator's own bucket.
     is_import: NotRequired[bool]
     job: JobId
     # A recording or an export gets this once its segments are joined, if it has further outputs.
     joined: NotRequired[Joined | None]
+    # With this, the job encodes nothing, and adds these files to a copy of that job's outputs.
+    media_of: NotRequired[JobId | None]
     # The outputs are in the order of the recipe.
     outputs: list[PlannedOutput]
     owner: str
@@ -539,10 +543,10 @@ TrackUse = Literal[
 # The kind of a warning. Code branches on this, and people read the message.
 WarningCode = Literal[
     "truncated", "damaged_track", "damaged_timestamps", "programs_left_out",
-    "video_left_out", "audio_left_out", "subtitles_left_out", "too_many_tracks",
-    "channels_guessed", "dolby_vision", "alpha_ignored", "closed_captions_lost",
-    "loudness_missed", "no_captions", "live_input_lost", "not_recorded",
-    "function_failed", "leftover_files"
+    "video_left_out", "audio_left_out", "subtitles_left_out", "subtitle_file_lost",
+    "too_many_tracks", "channels_guessed", "dolby_vision", "alpha_ignored",
+    "closed_captions_lost", "loudness_missed", "no_captions", "live_input_lost",
+    "not_recorded", "function_failed", "leftover_files"
 ]
 
 MAX_FAILURES: dict[TaskState, int] = {

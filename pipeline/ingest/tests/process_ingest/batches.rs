@@ -7,6 +7,7 @@ use vp_ingest::ingest::Outcome;
 use vp_jobs::input::{BatchItem, Reference, Upload};
 use vp_jobs::records::{JobResult, State, Submitted};
 use vp_jobs::{JobId, Plan, keys};
+use vp_media::package::subtitle_files::FileTracks;
 use vp_store::transcoder::create_transcoder;
 
 use crate::{Uploads, WEB_RECIPE, set_only_recipe};
@@ -29,6 +30,7 @@ pub async fn check_references(uploads: &Uploads, clip: &Path) {
             name: name.into(),
             source: source.clone(),
             destination: "s3://site/video".parse().unwrap(),
+            subtitles: Vec::new(),
             following: 0,
             is_sample: false,
         },
@@ -37,6 +39,7 @@ pub async fn check_references(uploads: &Uploads, clip: &Path) {
     };
 
     check_plan(uploads, build_reference(0, "a.mp4")).await;
+    Box::pin(check_subtitles(uploads, build_reference(7, "a.mp4"))).await;
     check_tenants(uploads, build_reference(6, "a.mp4")).await;
     check_uploaded_reference(uploads, build_reference(1, "a.mp4")).await;
     check_refusal(uploads, build_reference(2, "../a.mp4"), "Rename the file").await;
@@ -57,6 +60,30 @@ async fn ingest_reference(uploads: &Uploads, reference: Reference, attempt: u32)
     let transcoder = create_transcoder(uploads.store.clone(), "results".into());
     transcoder.register(submitted).await.unwrap();
     uploads.attempt_in_bucket(attempt, "results", &key).await.unwrap()
+}
+
+/// A file that is too large or has another format is not read, so these need not even exist.
+async fn check_subtitles(uploads: &Uploads, mut reference: Reference) {
+    let srt = "00:01.000 --> 00:02.000\nHallo";
+    let etag = uploads.store.put("archive", "a.de.srt", srt.into(), "text/plain").await.unwrap();
+    let files =
+        [("a.de.srt", srt.len() as u64), ("a.de.sup", 9), ("a.en.srt", 1 << 31), ("a.fr.sup", 9)];
+    for (key, size) in files {
+        let file = Upload { bucket: "archive".into(), key: key.into(), etag: etag.clone(), size };
+        reference.item.subtitles.push(file);
+    }
+
+    let job = JobId::from_batch(BATCH, reference.item.number);
+    ingest_reference(uploads, reference.clone(), 1).await;
+    assert!(uploads.read::<Plan>(keys::plan(&job)).await.has_subtitle_files);
+    let read: FileTracks = uploads.read(keys::artifact(&job, "subtitle-files.json")).await;
+    assert_eq!(read.tracks[0].cues[0].text, "Hallo");
+    let [too_large, bitmaps] = read.warnings.try_into().unwrap();
+    assert!(too_large.message.contains("a.en.srt") && bitmaps.message.contains("a.fr.sup"));
+
+    uploads.store.put("archive", "a.de.srt", "changed".into(), "text/plain").await.unwrap();
+    reference.item.number += 1;
+    check_refusal(uploads, reference, "a.de.srt was deleted or replaced").await;
 }
 
 /// Kafka gets only one empty record, although the source is small enough for it.

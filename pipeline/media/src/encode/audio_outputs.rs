@@ -66,6 +66,13 @@ impl AudioOutputs<'_> {
         args
     }
 
+    /// Precedes input 0. By default, ffmpeg discards each cue that is not UTF-8.
+    pub fn keep_all_cues(&self) -> Args {
+        let has_track =
+            self.source.subtitles.iter().any(|track| self.locate(&track.stream).is_some());
+        if has_track { args!["-sub_charenc_mode", "ignore"] } else { Args::new() }
+    }
+
     pub fn extract_subtitles(&self) -> Args {
         let mut args = Args::new();
         if !self.renditions.has_subtitles() {
@@ -75,7 +82,13 @@ impl AudioOutputs<'_> {
             if let Some(stream) = self.locate(&track.stream) {
                 let file = files::subtitles_file(index, track.is_ass);
                 let format = if track.is_ass { "ass" } else { "webvtt" };
-                args.extend(args!["-map", stream, "-c:s", format, "-f", format, file]);
+                args.extend(args!["-map", &stream, "-c:s", format, "-f", format, file]);
+
+                // No decoder reads UTF-16, so the task also gets the packets and a list of them.
+                for format in ["data", "framecrc"].into_iter().filter(|_| !track.is_ass) {
+                    let file = files::subtitle_packets_file(index, format);
+                    args.extend(args!["-map", &stream, "-c", "copy", "-f", format, file]);
+                }
             }
         }
         args

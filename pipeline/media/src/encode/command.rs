@@ -87,7 +87,8 @@ impl Commands<'_> {
     pub fn encode_audio_chunk(&self, chunk: &AudioChunk, gains: &[Gain]) -> Args {
         let outputs = self.audio_outputs(Some(chunk));
 
-        let mut args = inputs::open_audio_chunk(self.source, self.limits, chunk);
+        let mut args = outputs.keep_all_cues();
+        args.extend(inputs::open_audio_chunk(self.source, self.limits, chunk));
         args.extend(outputs.encode_renditions(gains));
         if chunk.input.is_estimated {
             args.extend(outputs.list_packets());
@@ -122,11 +123,13 @@ impl Commands<'_> {
     /// Encodes all renditions of the entire file. There is no `-copyts` here, so ffmpeg places the
     /// streams on the timeline by its own rules.
     pub fn encode_unchunked(&self, file: &str, gains: &[Gain]) -> Args {
-        let mut args = self.open_unchunked_video(file);
+        let audio_outputs = self.audio_outputs(None);
+
+        let mut args = audio_outputs.keep_all_cues();
+        args.extend(self.open_unchunked_video(file));
         args.extend(inputs::open_watermark(self.renditions));
 
         args.extend(self.build_unchunked_video_outputs(self.renditions.transform()));
-        let audio_outputs = self.audio_outputs(None);
         args.extend(audio_outputs.encode_renditions(gains));
         args.extend(audio_outputs.extract_subtitles());
         args.extend(self.pin_start_time());

@@ -35,6 +35,11 @@ pub fn subtitles_file(track: usize, is_ass: bool) -> String {
     format!("subtitles-{track}.{extension}")
 }
 
+/// Names the packets of a subtitle track as they are in the source, in a format of ffmpeg.
+pub fn subtitle_packets_file(track: usize, format: &str) -> String {
+    format!("subtitles-{track}.{format}")
+}
+
 pub fn rows_file(function: usize) -> String {
     format!("rows-{function}.jsonl")
 }

@@ -22,6 +22,8 @@ pub mod recipe;
 pub mod renditions;
 pub mod source;
 pub mod stills;
+pub mod subtitle_bundle;
+pub mod subtitle_name;
 pub mod task;
 pub mod time;
 pub mod tracks;

@@ -432,6 +432,9 @@ pub struct Subtitles {
 pub struct Label {
     /// A three-letter ISO 639-2 code.
     pub language: Option<String>,
+    /// The language's region or script, such as `BR` or `Hant`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subtag: Option<String>,
     pub title: Option<String>,
     pub is_default: bool,
     pub is_forced: bool,
@@ -465,8 +468,27 @@ impl Label {
     }
 
     /// Returns the language as a tag of RFC 5646, which demands the shortest code.
-    pub(crate) fn language_tag(&self) -> Option<&'static str> {
-        self.known_language().map(|language| language.to_639_1().unwrap_or(language.to_639_3()))
+    pub(crate) fn language_tag(&self) -> Option<String> {
+        let language = self.known_language()?;
+        let code = language.to_639_1().unwrap_or(language.to_639_3());
+        Some(self.subtag.as_ref().map_or(code.to_owned(), |subtag| format!("{code}-{subtag}")))
+    }
+
+    /// Returns the name that a player's menu shows for subtitles with this label.
+    pub fn name_subtitles(&self) -> &str {
+        let language_name = self.known_language().map(|language| language.to_name());
+        self.title.as_deref().or(language_name).unwrap_or("Subtitles")
+    }
+
+    /// Whether subtitles that are added to a finished output take the place of these.
+    pub(crate) fn is_replaced_by(&self, added: &Self) -> bool {
+        // HLS numbers the tracks that would have the same name.
+        let suffix = self.name_subtitles().strip_prefix(added.name_subtitles());
+        let has_name = suffix
+            .is_some_and(|suffix| suffix.is_empty() || suffix.trim_start().parse::<u32>().is_ok());
+        has_name
+            && self.known_language() == added.known_language()
+            && (added.is_forced || !self.is_forced)
     }
 }
 

@@ -24,6 +24,8 @@ pub enum WarningCode {
     AudioLeftOut,
     /// Subtitles are not plain text.
     SubtitlesLeftOut,
+    /// A subtitle file that came with the video is left out, entirely or in part.
+    SubtitleFileLost,
     /// The source has more audio or subtitle tracks than a job takes.
     TooManyTracks,
     /// The source does not say which speakers its audio channels are for.

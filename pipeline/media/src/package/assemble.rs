@@ -17,12 +17,14 @@ use crate::model::tracks::SourceTrack;
 use crate::model::video_rendition::VideoRendition;
 use crate::model::warning::{Warning, WarningCode};
 use crate::package::dash;
+use crate::package::embedded_subtitles::decode_track;
 use crate::package::file::File;
 use crate::package::hls::vod;
 use crate::package::padding::Padding;
 use crate::package::presentation::{Audio, MediaFile, Presentation, SegmentSize, Variant};
 use crate::package::progressive::ProgressiveMp4;
 use crate::package::report::{Report, Still};
+use crate::package::subtitle_files::{FileTracks, Shown};
 use crate::package::telemetry::is_position_log;
 use crate::package::text::{self, SubtitleTrack};
 use crate::package::tracks::SegmentedTrack;
@@ -104,6 +106,7 @@ pub fn assemble(
     renditions: &Renditions,
     reports: &[Report],
     paddings: &[Padding],
+    subtitle_files: &FileTracks,
 ) -> Result<Assembly, BadVideo> {
     let boundaries: Vec<_> = reports.iter().flat_map(|report| &report.boundaries).collect();
     for pair in boundaries.windows(2) {
@@ -115,9 +118,14 @@ pub fn assemble(
         tracks: list_tracks(source, renditions),
         ..Assembly::default()
     };
-    let subtitles = merge_subtitles(source, reports, &mut assembly);
+    let mut subtitles = merge_subtitles(source, reports, &mut assembly);
+    let file_tracks = place_files(source, renditions, subtitle_files, &mut assembly);
+    for track in &file_tracks.tracks {
+        subtitles.push(SubtitleTrack { label: track.name.to_label(), cues: track.cues.clone() });
+    }
 
-    let mut assembler = Assembler { source, renditions, reports, paddings, subtitles, assembly };
+    let mut assembler =
+        Assembler { source, renditions, reports, paddings, subtitles, file_tracks, assembly };
     for (name, package) in &renditions.packages {
         assembler.add_output(name, package)?;
     }
@@ -132,22 +140,43 @@ pub fn assemble(
 
 /// Merges the cues of all tasks. It leaves out the tracks that have none, and those that log a
 /// position, which it notes in `assembly`.
-fn merge_subtitles<'a>(
-    source: &'a Source,
+fn merge_subtitles(
+    source: &Source,
     reports: &[Report],
     assembly: &mut Assembly,
-) -> Vec<SubtitleTrack<'a>> {
+) -> Vec<SubtitleTrack> {
     let mut tracks = Vec::new();
     for (index, track) in source.subtitles.iter().enumerate() {
         let cues = reports.iter().filter_map(|report| report.cues.get(&index)).flatten();
-        let cues = text::merge_cues(cues.cloned().collect(), text::to_ms(source.end_s()));
+        let undecoded: Vec<_> =
+            reports.iter().filter_map(|report| report.undecoded_subtitles.get(&index)).collect();
+        let cues = cues.cloned().chain(decode_track(&undecoded, track.is_ass)).collect();
+        let cues = text::merge_cues(cues, text::to_ms(source.end_s()));
         if is_position_log(&cues) {
             assembly.note_position_log(track.stream.index);
         } else if !cues.is_empty() {
-            tracks.push(SubtitleTrack { label: &track.label, cues });
+            tracks.push(SubtitleTrack { label: track.label.clone(), cues });
         }
     }
     tracks
+}
+
+/// Puts the subtitle files on the timeline, and notes in `assembly` what has become of them.
+fn place_files(
+    source: &Source,
+    renditions: &Renditions,
+    files: &FileTracks,
+    assembly: &mut Assembly,
+) -> FileTracks {
+    let shown = Shown {
+        skipped_s: source.skipped_s(),
+        duration_s: source.end_s(),
+        is_trimmed: source.trim.is_some(),
+    };
+    let mut placed = files.place(renditions.has_subtitles().then_some(shown));
+    placed.list_in(&mut assembly.tracks);
+    assembly.warnings.append(&mut placed.warnings);
+    placed
 }
 
 struct Assembler<'a> {
@@ -155,7 +184,9 @@ struct Assembler<'a> {
     renditions: &'a Renditions,
     reports: &'a [Report],
     paddings: &'a [Padding],
-    subtitles: Vec<SubtitleTrack<'a>>,
+    subtitles: Vec<SubtitleTrack>,
+    /// These are the last of `subtitles`.
+    file_tracks: FileTracks,
     assembly: Assembly,
 }
 
@@ -207,6 +238,13 @@ impl<'a> Assembler<'a> {
             is_excerpt: video.is_some_and(|index| self.renditions.videos[index].excerpt.is_some()),
         };
         self.assembly.files.push(mp4.into_file(name));
+
+        if has_subtitles {
+            let mut copies = self.file_tracks.write_copies(name);
+            copies
+                .retain(|copy| self.renditions.packages.iter().all(|(name, _)| *name != copy.name));
+            self.assembly.files.extend(copies);
+        }
         Ok(())
     }
 
@@ -231,7 +269,7 @@ impl<'a> Assembler<'a> {
             presentation.audios.extend(self.add_hls_audio(name, audio_stem, index)?);
         }
         for SubtitleTrack { label, cues } in self.subtitles.clone() {
-            let file_name = presentation.add_subtitles(label.clone(), false);
+            let file_name = presentation.add_subtitles(label, false);
             self.add_webvtt(file_name, &vod::write_timestamp_map(), &cues);
         }
 

@@ -16,8 +16,8 @@ use crate::model::renditions::Renditions;
 use crate::model::source::{Source, VideoTrack};
 use crate::model::task::{AudioChunk, Extent, RenditionId, UNCHUNKED_TASK, VideoChunk};
 use crate::model::time::{SEGMENT_OFFSET_S, TimeBase, parse_ratio};
-use crate::package::ass::parse_ass;
 use crate::package::copies::{self, Copied};
+use crate::package::embedded_subtitles::{UndecodedText, parse_extracted, read_utf16};
 use crate::package::live::PackedTrack;
 use crate::package::report::{
     BoundaryFrames, EncodedRendition, FrameChecksum, Report, Segment, Still,
@@ -442,18 +442,29 @@ impl<'a> Collector<'a> {
 
     fn add_cues(&mut self, track_index: usize, shift_s: f64) -> io::Result<()> {
         let is_ass = self.source.subtitles[track_index].is_ass;
-        let file = self.read_text(&files::subtitles_file(track_index, is_ass))?;
-        let parse = if is_ass { parse_ass } else { text::parse_webvtt };
-        let cues = parse(&file, text::to_ms(shift_s));
-        self.report.cues.insert(track_index, cues);
+        let shift_ms = text::to_ms(shift_s);
+        let bytes = self.read_bytes(&files::subtitles_file(track_index, is_ass))?;
+        let framecrc = self.read_text(&files::subtitle_packets_file(track_index, "framecrc"))?;
+        let packets = self.read_bytes(&files::subtitle_packets_file(track_index, "data"))?;
+
+        if let Some(cues) = read_utf16(&framecrc, parse_time_base(&framecrc), &packets, shift_ms) {
+            self.report.cues.insert(track_index, cues);
+        } else if let Ok(text) = str::from_utf8(&bytes) {
+            self.report.cues.insert(track_index, parse_extracted(text, is_ass, shift_ms));
+        } else {
+            self.report.undecoded_subtitles.insert(track_index, UndecodedText { bytes, shift_ms });
+        }
         Ok(())
     }
 
-    /// Reads a text file. A missing file counts as empty.
     fn read_text(&self, name: &str) -> io::Result<String> {
-        let Some(mut file) = self.directory.open(name)? else { return Ok(String::new()) };
-        let bytes = file.read(0..file.size().min(MAX_TEXT_BYTES))?;
-        Ok(String::from_utf8_lossy(&bytes).into_owned())
+        Ok(String::from_utf8_lossy(&self.read_bytes(name)?).into_owned())
+    }
+
+    /// Reads a text file. A missing file counts as empty.
+    fn read_bytes(&self, name: &str) -> io::Result<Vec<u8>> {
+        let Some(mut file) = self.directory.open(name)? else { return Ok(Vec::new()) };
+        file.read(0..file.size().min(MAX_TEXT_BYTES))
     }
 }
 

@@ -15,6 +15,9 @@ const CHANNELS_SCHEME: &str = "urn:mpeg:dash:23003:3:audio_channel_configuration
 const CEA_608_SCHEME: &str = "urn:scte:dash:cc:cea-608:2015";
 /// `bandwidth` is mandatory, but subtitles are too small to matter.
 const SUBTITLE_BITS_PER_S: u64 = 256;
+const SET_START: &str = "  <AdaptationSet ";
+const SET_END: &str = "</AdaptationSet>\n";
+const PERIOD_END: &str = " </Period>\n";
 
 pub fn write_manifest(presentation: &Presentation) -> File {
     // A player switches freely within an adaptation set, so each codec and track has its own.
@@ -44,6 +47,28 @@ pub fn write_manifest(presentation: &Presentation) -> File {
     let mut xml = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n".to_owned();
     manifest.write(&mut xml, 0);
     File::from_bytes(format!("{}.mpd", presentation.stem), xml.into_bytes())
+}
+
+/// Reads the duration from what [`write_manifest`] has written.
+pub fn read_duration_s(manifest: &str) -> Option<f64> {
+    let (_, rest) = manifest.split_once("mediaPresentationDuration=\"PT")?;
+    rest.split_once("S\"")?.0.parse().ok().filter(|_| manifest.contains(PERIOD_END))
+}
+
+/// Replaces the subtitles with this index in what [`write_manifest`] has written, or appends them.
+/// Searching its text is safe, because titles are escaped.
+pub fn put_subtitles(manifest: &mut String, index: usize, subtitles: &Subtitles, duration_s: f64) {
+    let text_set_start = format!("{SET_START}contentType=\"text\"");
+    let end_of_period = manifest.find(PERIOD_END).unwrap_or(manifest.len());
+    let replaced = manifest.match_indices(&text_set_start).nth(index).and_then(|(start, _)| {
+        Some(start..start + manifest[start..].find(SET_END)? + SET_END.len())
+    });
+    let place = replaced.unwrap_or(end_of_period..end_of_period);
+
+    let id = manifest[..place.start].matches(SET_START).count();
+    let mut xml = String::new();
+    describe_subtitles(subtitles, duration_s).attribute("id", id).write(&mut xml, 2);
+    manifest.replace_range(place, &xml);
 }
 
 fn describe_video(

@@ -8,16 +8,21 @@
 //! output [`mod@file`] with the help of `progressive`, [`hls`], `dash` and `text`. Before that,
 //! [`padding`] fills the gaps of HLS renditions. [`stills`] chooses the poster, and [`captions`]
 //! prepares the input and the output of speech-to-text. [`references`] serves deliveries.
+//!
+//! [`subtitle_files`] reads the files that come with a video, and [`repackage`] adds them to
+//! outputs that are finished.
 
 pub mod archive;
 mod ass;
 pub mod assemble;
 pub mod attempts;
 pub mod captions;
+mod charset;
 pub mod collect;
 mod copies;
 pub mod corrections;
 mod dash;
+mod embedded_subtitles;
 pub mod file;
 pub mod hls;
 pub mod live;
@@ -25,9 +30,12 @@ pub mod padding;
 pub mod presentation;
 mod progressive;
 pub mod references;
+pub mod repackage;
 pub mod report;
 mod segments;
 pub mod stills;
+mod subrip;
+pub mod subtitle_files;
 mod telemetry;
 mod text;
 mod tracks;

@@ -80,11 +80,12 @@ impl Presentation {
         video_files.chain(self.audios.iter().map(|audio| &audio.media))
     }
 
-    /// Returns the time on the timeline at which the last rendition ends.
+    /// Returns the time on the timeline at which the last rendition ends. It is rounded as in the
+    /// DASH manifest, from which subtitles that are added later get their duration.
     pub(super) fn end_s(&self) -> f64 {
         let find_end_s =
             |media: &MediaFile| media.to_seconds(media.start_ticks + media.total().duration_ticks);
-        self.media_files().map(find_end_s).fold(0.0, f64::max)
+        (self.media_files().map(find_end_s).fold(0.0, f64::max) * 1e3).round() / 1e3
     }
 
     /// Iterates over the durations of the segments of all renditions.
@@ -96,8 +97,7 @@ impl Presentation {
 
     /// Adds a subtitle track, and returns the name that its WebVTT file must have.
     pub(super) fn add_subtitles(&mut self, label: Label, is_generated: bool) -> String {
-        let stem = format!("{}-subtitles-{}", self.stem, self.subtitles.len() + 1);
-        let subtitles = Subtitles { stem, label, is_generated };
+        let subtitles = Subtitles::new(&self.stem, self.subtitles.len(), label, is_generated);
         let file_name = subtitles.file_name();
         self.subtitles.push(subtitles);
         file_name
@@ -105,6 +105,11 @@ impl Presentation {
 }
 
 impl Subtitles {
+    /// Describes the track with this index among the subtitles of an output.
+    pub fn new(output_stem: &str, index: usize, label: Label, is_generated: bool) -> Self {
+        Self { stem: format!("{output_stem}-subtitles-{}", index + 1), label, is_generated }
+    }
+
     pub fn file_name(&self) -> String {
         format!("{}.vtt", self.stem)
     }

@@ -12,7 +12,7 @@ use crate::package::tracks::SegmentedTrack;
 pub(super) struct ProgressiveMp4<'a> {
     /// The video track, if there is one, and then the audio tracks.
     pub media: Vec<SegmentedTrack<'a>>,
-    pub subtitles: Vec<SubtitleTrack<'a>>,
+    pub subtitles: Vec<SubtitleTrack>,
     pub chapters: Vec<Cue>,
     /// The video of an excerpt is moved so that it starts at 0.
     pub is_excerpt: bool,
@@ -73,7 +73,7 @@ fn remove_negative_offsets(track: &mut Track) {
     }
 }
 
-fn write_text_track<'a>(
+pub(super) fn write_text_track<'a>(
     content: Content<'a>,
     label: &Label,
     cues: &[Cue],

@@ -12,6 +12,7 @@ use crate::model::cue::Cue;
 use crate::model::losses::Losses;
 use crate::model::source::Source;
 use crate::model::task::{Extent, RenditionId};
+use crate::package::embedded_subtitles::UndecodedText;
 
 /// The results of one encoding task.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -24,6 +25,9 @@ pub struct Report {
     pub stills: Vec<Still>,
     /// The subtitle cues, by the index of their track.
     pub cues: BTreeMap<usize, Vec<Cue>>,
+    /// These tracks have no `cues` yet, because their code page is guessed from all reports.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub undecoded_subtitles: BTreeMap<usize, UndecodedText>,
     /// What the task of a live chunk could not read or decode.
     pub losses: Losses,
     /// Whether the frames that the task has decoded carry CEA-608 captions.

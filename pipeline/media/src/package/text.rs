@@ -37,8 +37,8 @@ const STYLES: [Style; 3] = [
 ];
 
 #[derive(Clone)]
-pub struct SubtitleTrack<'a> {
-    pub label: &'a Label,
+pub struct SubtitleTrack {
+    pub label: Label,
     pub cues: Vec<Cue>,
 }
 
@@ -73,11 +73,14 @@ pub fn parse_webvtt(webvtt: &str, shift_ms: i64) -> Vec<Cue> {
     }
 
     for Cue { text, .. } in &mut cues {
-        let untagged = ASS_TAGS.replace_all(text, "");
-        let unescaped = untagged.replace(r"\h", "\u{a0}").replace(r"\{", "{").replace(r"\}", "}");
-        *text = clean_text(&unescaped);
+        *text = clean_text(&remove_ass_tags(text));
     }
     cues
+}
+
+pub(super) fn remove_ass_tags(text: &str) -> String {
+    let untagged = ASS_TAGS.replace_all(text, "");
+    untagged.replace(r"\h", "\u{a0}").replace(r"\{", "{").replace(r"\}", "}")
 }
 
 /// Limits the length of a cue's text, and empties it if it shows nothing.

@@ -218,6 +218,7 @@ fn find_first_stream(header: &Header) -> Option<(usize, f64)> {
 fn read_label(stream: &StreamHeader) -> Label {
     Label {
         language: stream.language(),
+        subtag: None,
         title: stream.title(),
         is_default: stream.has_disposition("default"),
         is_forced: stream.has_disposition("forced"),

@@ -27,6 +27,7 @@ use vp_media::model::source::Source;
 use vp_media::model::task::Work;
 use vp_media::package::assemble::assemble;
 use vp_media::package::hls;
+use vp_media::package::subtitle_files::FileTracks;
 use vp_media::plan::chunks::ChunkPlan;
 use vp_media::plan::job::{JobPlan, Probe};
 use vp_media::plan::sample::SamplePlan;
@@ -285,7 +286,8 @@ fn preview_playlists() {
 fn hls_playlists() {
     let job = Job::new(MULTILINGUAL, "hls");
     let report = recorded::transcode(MULTILINGUAL, "hls", &job.commands());
-    let assembly = assemble(&job.source, &job.renditions, &[report], &[]).unwrap();
+    let assembly =
+        assemble(&job.source, &job.renditions, &[report], &[], &FileTracks::default()).unwrap();
 
     let mut text = String::new();
     for file in assembly.files {

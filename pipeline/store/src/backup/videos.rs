@@ -12,8 +12,15 @@ use super::change::{Action, Change, Request};
 use crate::{Error, Store};
 
 /// The indexes come last, so that a job is listed only when its files are back.
-const PREFIXES: [&str; 6] =
-    ["watermarks/", "results/", keys::JOBS, "output-sizes/", keys::OWNERS, keys::NEWEST];
+const PREFIXES: [&str; 7] = [
+    "watermarks/",
+    "subtitles/",
+    "results/",
+    keys::JOBS,
+    "output-sizes/",
+    keys::OWNERS,
+    keys::NEWEST,
+];
 
 /// The time at which each closed job was first closed, in Unix seconds.
 type ClosingTimes = BTreeMap<JobId, u64>;

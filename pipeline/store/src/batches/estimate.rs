@@ -23,6 +23,8 @@ pub struct Estimate {
     pub total: usize,
     pub skipped: u64,
     pub ignored: u64,
+    pub subtitles: u64,
+    pub unmatched_subtitles: u64,
     /// The names of the items that will fail unless they are restored from Glacier.
     pub archived: Vec<String>,
     pub bytes: u64,
@@ -93,10 +95,13 @@ impl<'a> Sample<'a> {
 
         let Selection { items, omitted, archived, retrieval_dollars } = &draft.selection;
         let skipped = storage::count_skipped(omitted);
+        let subtitles = storage::count_subtitles(omitted);
         Ok(Estimate {
             total: items.len(),
             skipped,
-            ignored: omitted.len() as u64 - skipped,
+            ignored: omitted.len() as u64 - skipped - subtitles,
+            subtitles,
+            unmatched_subtitles: storage::count_unmatched_subtitles(omitted),
             archived: archived.clone(),
             retrieval_dollars: *retrieval_dollars,
             bytes: items.iter().map(|item| item.size).sum(),
@@ -176,7 +181,7 @@ mod tests {
     /// There are 1,000 equal files. An excerpt takes 36 s, and is 1% of its file.
     #[test]
     fn excerpts_are_scaled_to_files_and_files_to_the_batch() {
-        let item = ListedItem { name: "a.mp4".into(), etag: String::new(), size: 1 << 20 };
+        let item = ListedItem { name: "a.mp4".into(), size: 1 << 20, ..ListedItem::default() };
         let strata = stratify(&vec![item; 1000], 2);
         for (states, sample_s, hours, margin_hours, unpriced) in [
             ([State::Done; 2], 72, 1000, 0, 0),
@@ -200,7 +205,7 @@ mod tests {
 
     #[test]
     fn a_file_that_is_no_video_is_free_and_no_failure() {
-        let item = ListedItem { name: "a.zip".into(), etag: String::new(), size: 1 };
+        let item = ListedItem { name: "a.zip".into(), size: 1, ..ListedItem::default() };
         let refusal =
             JobResult::before_plan(JobId::from_batch("b", 0), State::Failed, String::new());
         let result = JobResult { is_ignored: true, ..refusal };

@@ -4,6 +4,7 @@
 //! unusual extension gets a result, and a damaged one a failure.
 
 use glob::{MatchOptions, Pattern};
+use vp_media::model::subtitle_name::is_subtitle_file;
 
 use super::records::Cause;
 
@@ -24,9 +25,8 @@ const SIDECAR_NAMES: &[&str] = &[
 /// GIF is missing because it can be an animation, and audio files because vp transcodes them.
 #[rustfmt::skip]
 const SIDECAR_EXTENSIONS: &[&str] = &[
-    // Subtitles and captions
-    "ass", "cap", "dfxp", "idx", "itt", "lrc", "mcc", "sami", "sbv", "scc", "smi", "srt", "ssa",
-    "stl", "sub", "sup", "ttml", "usf", "vtt",
+    // Timed text that `is_subtitle_file` does not know
+    "lrc", "usf",
     // Metadata, and the files of file managers and media servers
     "aae", "bif", "csv", "db", "gpx", "ini", "json", "jsonl", "kml", "lnk", "log", "nfo", "plist",
     "sqlite", "toml", "torrent", "tsv", "url", "vsmeta", "webloc", "xml", "xmp", "yaml", "yml",
@@ -62,10 +62,9 @@ impl Filter {
         let is_match = |pattern: &&Pattern| matches(pattern, name);
         let includes: Vec<_> = self.includes.iter().filter(is_match).map(Pattern::as_str).collect();
         let is_included = self.includes.is_empty() || !includes.is_empty();
-        let is_excluded = self.excludes.iter().any(|pattern| matches(pattern, name));
 
         // `*.mp4` must not bring in `._a.mp4`, but `*.lrv` or `.drafts` asks for just such files.
-        if !is_included || is_excluded {
+        if !is_included || self.excludes(name) {
             Some(Cause::Excluded)
         } else if is_hidden(name) && !includes.iter().copied().any(is_hidden) {
             Some(Cause::Hidden)
@@ -74,6 +73,10 @@ impl Filter {
         } else {
             None
         }
+    }
+
+    pub(super) fn excludes(&self, name: &str) -> bool {
+        self.excludes.iter().any(|pattern| matches(pattern, name))
     }
 }
 
@@ -113,6 +116,7 @@ fn is_sidecar(name: &str) -> bool {
 
     is_apple_double
         || is_directory_marker
+        || is_subtitle_file(name)
         || SIDECAR_NAMES.contains(&file_name.as_str())
         || SIDECAR_EXTENSIONS.contains(&extension)
 }

@@ -15,6 +15,7 @@ mod selection;
 mod start;
 mod status;
 mod storage;
+mod subtitles;
 
 pub use estimate::{Estimate, Sample, SampleFailure, Workers};
 pub use filter::Filter;

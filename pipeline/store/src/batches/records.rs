@@ -33,6 +33,15 @@ pub struct Batch {
     pub skipped_warned: u64,
     /// The number of objects that are no items because of their names.
     pub ignored: u64,
+    /// Whether an output of the recipe has subtitles, so that videos get the files beside them.
+    #[serde(default)]
+    pub takes_subtitles: bool,
+    /// So many of the `ignored` objects are such files.
+    #[serde(default)]
+    pub subtitles: u64,
+    /// So many others are subtitle files that match no video.
+    #[serde(default)]
+    pub unmatched_subtitles: u64,
     /// A sample only measures the CPU time for an estimate, and delivers nothing.
     pub is_sample: bool,
     pub estimated_cpu_s: Option<f64>,
@@ -40,13 +49,24 @@ pub struct Batch {
 }
 
 /// The version that an object had when its batch was started.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ListedItem {
     /// The object's key, without the prefix of the batch's source.
     pub name: String,
     /// The object's ETag, without quotes.
     pub etag: String,
     /// The object's size in bytes.
+    pub size: u64,
+    /// Its subtitle files, ordered by their names.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub subtitles: Vec<ListedFile>,
+}
+
+/// An object that belongs to an item. Its fields are like those of the item.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ListedFile {
+    pub name: String,
+    pub etag: String,
     pub size: u64,
 }
 
@@ -113,12 +133,24 @@ pub struct Omitted {
     /// What an earlier batch has found the object to be, if its name does not say so.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// Only a subtitle file has this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subtitles: Option<SubtitleUse>,
     /// The job that has delivered the object.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub job: Option<String>,
     /// The warnings of that job.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
+}
+
+/// What a batch does with a subtitle file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SubtitleUse {
+    /// It belongs to the video with this name.
+    PartOf(String),
+    Unmatched,
 }
 
 /// Why an object is no item. It counts as *skipped* if it is delivered, and else as *ignored*.

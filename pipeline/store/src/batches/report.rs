@@ -7,10 +7,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use vp_aws::s3::StoreError;
 use vp_jobs::{JobId, keys};
-use vp_media::model::warning::Warning;
+use vp_media::model::warning::{Warning, WarningCode};
 
 use super::outcomes::{Outcomes, SourceState};
-use super::records::{Batch, Cause, ItemFailure, ItemWarnings, Omitted};
+use super::records::{Batch, Cause, ItemFailure, ItemWarnings, Omitted, SubtitleUse};
 use super::storage::{self, CONCURRENT_REQUESTS};
 use crate::listing::{Damaged, Listing};
 use crate::store::Store;
@@ -26,7 +26,7 @@ pub struct ReportLine {
     pub destination: Option<String>,
     /// For a skipped object, this is the job of an earlier batch.
     pub job: Option<String>,
-    /// Why the object has failed or is ignored.
+    /// Why the object has failed or is ignored, or to which video it belongs.
     pub reason: Option<String>,
     pub warnings: Vec<Warning>,
 }
@@ -62,8 +62,27 @@ pub async fn read_report(store: &Store, id: &str) -> Result<Listing<ReportLine>,
     }
 
     let omitted = storage::read_omitted(store, &batch, batch.skipped + batch.ignored).await?;
-    let omitted_lines = omitted.records.into_iter().map(|object| ReportLine::omit(&batch, object));
-    report.records.extend(omitted_lines);
+    let mut subtitles = Vec::new();
+    for object in omitted.records {
+        if let Some(SubtitleUse::PartOf(video)) = &object.subtitles {
+            subtitles.push((video.clone(), object));
+        } else {
+            report.records.push(ReportLine::omit(&batch, object));
+        }
+    }
+
+    let by_source: BTreeMap<_, _> =
+        report.records.iter().map(|line| (&line.source, line)).collect();
+    let mut subtitle_lines = Vec::new();
+    for (video, object) in subtitles {
+        let video_line = by_source.get(&format!("{}{video}", batch.source));
+        let line = ReportLine::omit(&batch, object);
+        subtitle_lines.push(match video_line {
+            Some(video_line) => line.follow(&video, video_line),
+            None => line,
+        });
+    }
+    report.records.extend(subtitle_lines);
     report.damaged.extend(omitted.damaged);
     report.records.sort_by(|left, right| left.source.cmp(&right.source));
     Ok(report)
@@ -84,9 +103,30 @@ impl ReportLine {
         }
     }
 
+    /// A subtitle file shares the fate of its video, whose warnings say if it is left out.
+    fn follow(self, video_name: &str, video: &Self) -> Self {
+        let mut warnings = video.warnings.clone();
+        let file_name = self.source.rsplit('/').next().unwrap_or_default();
+        warnings.retain(|warning| {
+            warning.code == WarningCode::SubtitleFileLost && warning.message.contains(file_name)
+        });
+        Self {
+            state: video.state,
+            destination: video.destination.clone(),
+            job: video.job.clone(),
+            reason: Some(format!("The file has subtitles of {video_name}.")),
+            warnings,
+            ..self
+        }
+    }
+
     fn omit(batch: &Batch, object: Omitted) -> Self {
-        let Omitted { name, size, cause, reason, job, warnings } = object;
+        let Omitted { name, size, cause, reason, subtitles, job, warnings } = object;
         let explanation = match cause {
+            _ if subtitles == Some(SubtitleUse::Unmatched) => Some(
+                "The subtitle file matches no video. For talk.mp4, name it like talk.de.srt, in \
+                 the same directory.",
+            ),
             Cause::Delivered => None,
             Cause::Hidden => Some("The file or its directory is hidden."),
             Cause::Sidecar => Some("The file is a sidecar."),

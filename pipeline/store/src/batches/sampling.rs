@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     fn list(sizes: impl IntoIterator<Item = u64>) -> Vec<ListedItem> {
-        let build = |size| ListedItem { name: String::new(), etag: String::new(), size };
+        let build = |size| ListedItem { size, ..ListedItem::default() };
         sizes.into_iter().map(build).collect()
     }
 

@@ -1,8 +1,8 @@
 //! Selects the objects that a new batch has to transcode.
 //!
 //! An object is skipped if the last job that could write to its directory has delivered the same
-//! version with the same recipe, and if that directory still exists. It is ignored if that job has
-//! found the same version to be neither video nor audio.
+//! version with the same subtitles and recipe, and if that directory still exists. It is ignored if
+//! that job has found the same version to be neither video nor audio.
 
 use std::collections::HashMap;
 
@@ -10,6 +10,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use vp_aws::s3::{Listed, StoreError};
 use vp_jobs::JobId;
 use vp_jobs::location::Location;
+use vp_media::model::subtitle_name::is_subtitle_file;
 use vp_media::model::warning::WarningCode;
 
 use super::filter::Filter;
@@ -17,6 +18,7 @@ use super::outcomes::{Outcomes, SourceState};
 use super::records::{Batch, Cause, ItemFailure, ItemWarnings, ListedItem, Omitted};
 use super::retrieval;
 use super::storage::{self, CONCURRENT_REQUESTS};
+use super::subtitles;
 use crate::error::Error;
 use crate::store::Store;
 
@@ -45,6 +47,7 @@ impl Candidate {
                 name: name.to_owned(),
                 etag: object.etag.clone(),
                 size: object.size,
+                subtitles: Vec::new(),
             },
             is_archived: retrieval::is_archived(object),
             retrieval_dollars: retrieval::estimate_dollars(object),
@@ -58,6 +61,7 @@ impl Candidate {
             size: *size,
             cause,
             reason: None,
+            subtitles: None,
             job: None,
             warnings: Vec::new(),
         }
@@ -65,6 +69,36 @@ impl Candidate {
 }
 
 impl Selection {
+    /// Returns the objects that may be videos, with their subtitle files.
+    fn omit_by_name(
+        &mut self,
+        candidates: Vec<Candidate>,
+        filter: &Filter,
+        takes_subtitles: bool,
+    ) -> Vec<Candidate> {
+        let mut pairing = subtitles::Pairing::default();
+        if takes_subtitles {
+            let objects: Vec<_> = candidates.iter().map(|candidate| &candidate.item).collect();
+            pairing = subtitles::pair(&objects, filter);
+        }
+
+        let mut videos = Vec::new();
+        for mut candidate in candidates {
+            let name = &candidate.item.name;
+            // Not even `--include '*.srt'` makes a video of a subtitle file.
+            let cause =
+                filter.find_cause(name).or(is_subtitle_file(name).then_some(Cause::Sidecar));
+            if let Some(cause) = cause {
+                let subtitles = pairing.uses.remove(name);
+                self.omitted.push(Omitted { subtitles, ..candidate.omit(cause) });
+            } else {
+                candidate.item.subtitles = pairing.by_video.remove(name).unwrap_or_default();
+                videos.push(candidate);
+            }
+        }
+        videos
+    }
+
     fn add_item(&mut self, candidate: Candidate) {
         if candidate.is_archived {
             self.archived.push(candidate.item.name.clone());
@@ -94,6 +128,7 @@ impl LastJob<'_> {
     fn has_delivered(&self, draft: &Batch, item: &ListedItem) -> bool {
         self.state == SourceState::Done
             && self.has_same_content(item)
+            && subtitles::are_unchanged(&self.item.subtitles, &item.subtitles)
             && vp_jobs::recipe::satisfies(&self.batch.recipe_fingerprint, &draft.recipe_fingerprint)
     }
 
@@ -128,13 +163,9 @@ pub async fn select(
     let mut selection = Selection::default();
     let mut unchanged = Vec::new();
     let mut failed = Vec::new();
-    for candidate in list_source(store, &draft.source, max_objects).await? {
+    let candidates = list_source(store, &draft.source, max_objects).await?;
+    for candidate in selection.omit_by_name(candidates, filter, draft.takes_subtitles) {
         let item = &candidate.item;
-        if let Some(cause) = filter.find_cause(&item.name) {
-            selection.omitted.push(candidate.omit(cause));
-            continue;
-        }
-
         let directory = draft.destination.join(&item.name);
         match history.get(&directory.prefix) {
             Some(job) if job.has_delivered(draft, item) || job.has_ignored(item) => {

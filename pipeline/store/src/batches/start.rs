@@ -2,7 +2,7 @@
 
 use vp_jobs::keys::BATCH_ACCESS;
 use vp_jobs::location::{BatchAccess, Location};
-use vp_jobs::recipe::fingerprint;
+use vp_jobs::recipe::{Kind, fingerprint};
 
 use super::filter::Filter;
 use super::records::{Batch, MAX_OBJECTS};
@@ -165,6 +165,11 @@ async fn draft_batch(
         skipped: 0,
         skipped_warned: 0,
         ignored: 0,
+        takes_subtitles: recipe.outputs.iter().any(|output| {
+            matches!(output.kind, Kind::Transcode { excerpt: None, .. } | Kind::Hls { .. })
+        }),
+        subtitles: 0,
+        unmatched_subtitles: 0,
         is_sample: false,
         estimated_cpu_s: None,
         started_unix_ms: 0,

@@ -75,6 +75,10 @@ pub struct Status {
     pub waiting: u64,
     pub skipped: u64,
     pub ignored: u64,
+    /// The number of subtitle files that belong to the videos.
+    pub subtitles: u64,
+    /// So many of the ignored files are subtitles that match no video.
+    pub unmatched_subtitles: u64,
     /// So many of the videos that are done or skipped have warnings.
     pub warned: u64,
     pub bytes: u64,
@@ -117,7 +121,9 @@ impl Status {
             open: progress.open_items.len() as u64,
             waiting: batch.item_count.saturating_sub(progress.next_item),
             skipped: batch.skipped,
-            ignored: batch.ignored + progress.ignored,
+            ignored: batch.ignored.saturating_sub(batch.subtitles) + progress.ignored,
+            subtitles: batch.subtitles,
+            unmatched_subtitles: batch.unmatched_subtitles,
             warned: progress.warned + batch.skipped_warned,
             bytes: batch.bytes.saturating_sub(progress.ignored_bytes),
             done_bytes: progress.done_bytes,
@@ -292,6 +298,9 @@ mod tests {
             skipped: 0,
             skipped_warned: 0,
             ignored: 0,
+            takes_subtitles: false,
+            subtitles: 0,
+            unmatched_subtitles: 0,
             is_sample: false,
             estimated_cpu_s: None,
             started_unix_ms: 0,

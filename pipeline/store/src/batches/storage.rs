@@ -7,7 +7,9 @@ use vp_aws::s3::StoreError;
 use vp_common::clock::unix_ms;
 use vp_jobs::keys;
 
-use super::records::{Batch, BatchProgress, Cause, ITEMS_PER_PAGE, ItemPage, ListedItem, Omitted};
+use super::records::{
+    Batch, BatchProgress, Cause, ITEMS_PER_PAGE, ItemPage, ListedItem, Omitted, SubtitleUse,
+};
 use crate::error::Error;
 use crate::listing::Listing;
 use crate::store::Store;
@@ -31,6 +33,8 @@ pub async fn create(
         skipped,
         skipped_warned: omitted.iter().filter(|object| !object.warnings.is_empty()).count() as u64,
         ignored: omitted.len() as u64 - skipped,
+        subtitles: count_subtitles(omitted),
+        unmatched_subtitles: count_unmatched_subtitles(omitted),
         started_unix_ms: unix_ms(),
         ..draft
     };
@@ -51,6 +55,15 @@ pub async fn create(
 
 pub fn count_skipped(omitted: &[Omitted]) -> u64 {
     omitted.iter().filter(|object| object.cause == Cause::Delivered).count() as u64
+}
+
+pub fn count_subtitles(omitted: &[Omitted]) -> u64 {
+    let is_used = |object: &&Omitted| matches!(object.subtitles, Some(SubtitleUse::PartOf(_)));
+    omitted.iter().filter(is_used).count() as u64
+}
+
+pub fn count_unmatched_subtitles(omitted: &[Omitted]) -> u64 {
+    omitted.iter().filter(|object| object.subtitles == Some(SubtitleUse::Unmatched)).count() as u64
 }
 
 async fn write_pages(

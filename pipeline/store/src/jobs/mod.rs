@@ -12,6 +12,7 @@ pub mod restart;
 mod retry;
 mod rows;
 mod submission;
+mod subtitles;
 
 pub use self::actions::{cancel, delete};
 pub use self::closing::{close_if_final, delete_work, refuse};
@@ -23,3 +24,4 @@ pub use self::rows::{RowsPage, RowsReader};
 pub use self::submission::{
     NewUpload, create_key, encode_metadata, identify, identify_event, submit,
 };
+pub use self::subtitles::store_subtitles;

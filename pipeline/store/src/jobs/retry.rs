@@ -9,10 +9,12 @@ use vp_jobs::input::{Broadcast, Import, JobInput, Upload};
 use vp_jobs::records::{DEFAULT_RECIPE, ReasonCode, Submitted};
 use vp_jobs::{Edits, JobId, keys};
 use vp_media::live::{MP4, MP4_STEM};
+use vp_media::model::subtitle_bundle::SubtitleBundle;
 
 use super::actions::{find_original, require_finished};
 use super::job::Job;
 use super::submission::{describe_upload, register};
+use super::subtitles;
 use crate::{Error, Store};
 
 /// How a retry differs from the job that it repeats.
@@ -25,18 +27,26 @@ pub struct Changes {
     pub edits: Option<String>,
     /// The other edits of the first job are dropped.
     pub clears_edits: bool,
+    /// These files join the first job's. If nothing else changes, its outputs are only copied.
+    pub subtitles: SubtitleBundle,
 }
 
-/// The recipe and the edits of a job.
+/// The recipe, the edits and the subtitles of a job.
 struct Settings {
     recipe: String,
     recipe_version: Option<String>,
     edits: Option<String>,
+    subtitles: Option<String>,
+    media_of: Option<JobId>,
 }
 
 impl Changes {
     fn is_empty(&self) -> bool {
         *self == Self::default()
+    }
+
+    fn adds_subtitles(&self) -> bool {
+        !self.subtitles.files.is_empty()
     }
 
     fn apply(&self, old: &Submitted) -> Result<Settings, Error> {
@@ -55,7 +65,8 @@ impl Changes {
             Some(recipe) => (recipe.clone(), self.recipe_version.clone()),
             None => (old.recipe.clone(), old.recipe_version.clone()),
         };
-        Ok(Settings { recipe, recipe_version, edits })
+        let media_of = self.adds_subtitles().then(|| old.job.clone());
+        Ok(Settings { recipe, recipe_version, edits, subtitles: None, media_of })
     }
 }
 
@@ -81,7 +92,13 @@ pub async fn retry(
     require_finished(job)?;
 
     let Some(old) = &job.submitted else { return Err(explain_missing_upload(id)) };
-    let settings = changes.apply(old)?;
+    if changes.adds_subtitles() {
+        subtitles::require_video(job)?;
+    }
+    let mut settings = changes.apply(old)?;
+    settings.subtitles = subtitles::renew(store, old, &changes.subtitles).await?;
+    settings.media_of.take_if(|_| !job.outputs_deleted.is_empty());
+
     let input = match &old.input {
         JobInput::Import(import) => {
             // The operator may have replaced a source that was damaged.
@@ -107,6 +124,8 @@ pub async fn retry(
 
     let submitted = Submitted {
         recipe_version: settings.recipe_version,
+        subtitles: settings.subtitles,
+        media_of: settings.media_of,
         metadata: old.metadata.clone(),
         ..Submitted::new(input, &settings.recipe, settings.edits)
     };
@@ -166,6 +185,8 @@ async fn submit_copy(
         (keys::RECIPE_METADATA, Some(settings.recipe)),
         (keys::RECIPE_VERSION_METADATA, settings.recipe_version),
         (keys::EDITS_METADATA, settings.edits),
+        (keys::SUBTITLES_METADATA, settings.subtitles),
+        (keys::MEDIA_OF_METADATA, settings.media_of.map(|job| job.to_string())),
     ] {
         head.metadata.remove(name);
         head.metadata.extend(value.map(|value| (name.to_owned(), value)));

@@ -27,6 +27,8 @@ pub struct NewUpload<'a> {
     pub recipe_version: Option<&'a str>,
     /// The edits as JSON.
     pub edits: Option<&'a str>,
+    /// The hash that [`super::store_subtitles`] has returned.
+    pub subtitles: Option<&'a str>,
     /// As [`encode_metadata`] writes it, it must have at most `MAX_METADATA_BYTES`.
     pub metadata: &'a Metadata,
 }
@@ -42,13 +44,15 @@ pub async fn submit(
     progress: &mut (dyn FnMut(u64) + Send),
 ) -> Result<JobId, StoreError> {
     let Store { objects, uploads, .. } = store;
-    let NewUpload { path, bytes, name, key, recipe, recipe_version, edits, metadata: own } = upload;
+    let NewUpload { path, bytes, name, key, recipe, recipe_version, edits, .. } = upload;
+    let own = upload.metadata;
     let mut metadata = BTreeMap::from([
         (keys::RECIPE_METADATA.to_owned(), recipe.to_owned()),
         (keys::NAME_METADATA.to_owned(), percent_encoded(name)),
     ]);
     metadata.extend(recipe_version.map(|hash| (keys::RECIPE_VERSION_METADATA.into(), hash.into())));
     metadata.extend(edits.map(|json| (keys::EDITS_METADATA.into(), json.into())));
+    metadata.extend(upload.subtitles.map(|hash| (keys::SUBTITLES_METADATA.into(), hash.into())));
     if !own.is_empty() {
         metadata.insert(keys::CALLER_METADATA.into(), encode_metadata(own));
     }
@@ -138,6 +142,8 @@ pub(super) fn describe_upload(bucket: &str, key: &str, head: ObjectHead) -> Subm
         file_name: entry(keys::NAME_METADATA)
             .map(|name| percent_decode_str(name).decode_utf8_lossy().into_owned()),
         recipe_version: entry(keys::RECIPE_VERSION_METADATA).cloned(),
+        subtitles: entry(keys::SUBTITLES_METADATA).cloned(),
+        media_of: entry(keys::MEDIA_OF_METADATA).and_then(|job| job.parse().ok()),
         // Any S3 client can have written it, and a label is no reason to refuse a video.
         metadata: entry(keys::CALLER_METADATA)
             .filter(|json| json.len() <= MAX_METADATA_BYTES)

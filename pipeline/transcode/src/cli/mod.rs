@@ -2,13 +2,16 @@
 //! generated from it, and because `vpctl` shares the flags for edits.
 
 mod edits;
+mod subtitles;
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
+use vp_jobs::edits::parse_time;
 
 pub use self::edits::{EditArguments, EditError, LoadedEdits};
+pub use self::subtitles::{LoadedSubtitles, SubtitleArguments, SubtitleError, SubtitlePath};
 
 const AFTER_HELP: &str = "\
 Examples:
@@ -17,6 +20,7 @@ Examples:
   vp-transcode run talk.mov --start 1:30 --loudness -16  Trim it, and normalize its loudness
   vp-transcode run talk.mov --recipe my.yaml --dry-run   See what your own recipe would run
   vp-transcode run talk.mov --function blur --end 5      Try blur/function.py on five seconds
+  vp-transcode subtitles talk-web talk.de.srt            Add subtitles to finished outputs
 
 Exit codes: 0 done, 1 failed, 64 wrong arguments or recipe, 130 interrupted.";
 
@@ -40,6 +44,8 @@ pub enum Command {
     /// Split a video into chunks, transcode them on all cores, and write a recipe's outputs
     #[command(after_help = AFTER_HELP)]
     Run(Box<RunArguments>),
+    /// Add or replace subtitles in the outputs of `run`, in place and without encoding
+    Subtitles(SubtitlesArguments),
     /// List the recipes that come with vp, or those in the directory $VP_RECIPES
     Recipes,
 }
@@ -68,6 +74,20 @@ pub struct RunArguments {
     pub model: String,
     #[command(flatten)]
     pub edits: EditArguments,
+    #[command(flatten)]
+    pub subtitles: SubtitleArguments,
+}
+
+#[derive(Debug, Args)]
+pub struct SubtitlesArguments {
+    /// The directory with the outputs, or one MP4 or master playlist in it
+    pub output: PathBuf,
+    /// Subtitle files, such as talk.de.srt or de=final.vtt
+    #[arg(required = true, value_name = "[LANGUAGE=]FILE")]
+    pub files: Vec<SubtitlePath>,
+    /// Where the outputs begin in the files' times, if they were trimmed
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    pub start: Option<f64>,
 }
 
 /// Returns the definition of all commands and flags.

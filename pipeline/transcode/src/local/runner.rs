@@ -18,6 +18,7 @@ use futures::{StreamExt, stream};
 use vp_jobs::records::Submitted;
 use vp_jobs::tasks::{Finished, Outcome, Progress, RETRY_LIMITS, Request, Task, TaskState, Tasks};
 use vp_jobs::{Plan, Recipe, hash, keys};
+use vp_media::model::subtitle_bundle::SubtitleBundle;
 use vp_media::model::warning::{Warning, WarningCode};
 
 use super::directory_store::DirectoryStore;
@@ -94,6 +95,17 @@ impl Runner {
         Ok(sha256)
     }
 
+    /// Stores subtitle files, and returns the hash by which a job names them.
+    ///
+    /// # Errors
+    /// The directory cannot be written.
+    pub async fn add_subtitles(&self, bundle: &SubtitleBundle) -> Result<String, Failure> {
+        let json = serde_json::to_vec(bundle)?;
+        let sha256 = hash::digest(&json);
+        self.transcoder.store.write(&keys::subtitles(OWNER, &sha256), json).await?;
+        Ok(sha256)
+    }
+
     /// Gives the tasks a speech-to-text model, as `vpctl captions on` does for a cluster.
     ///
     /// # Errors
@@ -128,10 +140,14 @@ impl Runner {
         video: &Path,
         recipe: Recipe,
         edits_json: Option<String>,
+        subtitles: &SubtitleBundle,
         settings: Settings,
     ) -> Result<Job, Failure> {
         let upload = self.store.link_upload(video, OWNER)?;
-        let submitted = Submitted::from_upload(upload, &recipe.name, edits_json);
+        let mut submitted = Submitted::from_upload(upload, &recipe.name, edits_json);
+        if !subtitles.files.is_empty() {
+            submitted.subtitles = Some(self.add_subtitles(subtitles).await?);
+        }
         let submitted = self.transcoder.register(submitted).await?;
         let ffprobe = LocalFfprobe(&self.transcoder.store);
         let planning = self.transcoder.plan_job(&submitted, recipe, settings, &ffprobe);

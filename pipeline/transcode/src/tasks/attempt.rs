@@ -25,9 +25,11 @@ use vp_media::package::attempts::rename_for_attempt;
 use vp_media::package::collect::{Artifact, Collector};
 use vp_media::package::file::File;
 use vp_media::package::report::Report;
+use vp_media::package::subtitle_files::FileTracks;
 
 use crate::failure::Failure;
 use crate::store::{CONCURRENT_REQUESTS, Store};
+use crate::subtitles;
 use crate::tools::Tools;
 use crate::transcoder::Transcoder;
 use crate::upload::{self, UploadReader};
@@ -169,6 +171,14 @@ impl<'a> Attempt<'a> {
             self.fetch_artifact(WATERMARK).await?;
         }
         Ok(())
+    }
+
+    /// Reads the job's subtitle files, of which there may be none.
+    pub async fn read_file_tracks(&self) -> Result<FileTracks, Failure> {
+        if !self.plan.has_subtitle_files {
+            return Ok(FileTracks::default());
+        }
+        self.store.require_json(&keys::artifact(self.job, subtitles::ARTIFACT)).await
     }
 
     /// Copies a small artifact into the scratch directory.

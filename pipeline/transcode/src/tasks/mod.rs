@@ -16,6 +16,7 @@ mod outputs;
 mod pack;
 mod padding;
 mod recording;
+mod repackage;
 mod speech_to_text;
 mod trial;
 
@@ -80,6 +81,8 @@ impl Transcoder {
             Work::Measure { chunk, pass } => loudness::measure_chunk(attempt, chunk, *pass).await?,
             Work::Gain { pass } => loudness::finish_pass(attempt, *pass).await?,
             Work::Part(part) => outputs::write_part(attempt, part).await?,
+            // Such a job has nothing to encode, so `assemble` does all of its work.
+            Work::Unchunked if request.plan.media_of.is_some() => {}
 
             // These tasks are done even if their function fails, and their outcomes say so.
             Work::Live { number } => return live::encode_segment(attempt, request, *number).await,

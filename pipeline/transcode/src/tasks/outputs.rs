@@ -35,6 +35,7 @@ use super::attempt::Attempt;
 use super::layout::Layout;
 use super::padding;
 use super::recording;
+use super::repackage;
 use crate::failure::Failure;
 use crate::scratch::Scratch;
 use crate::task_list::create_caption_task;
@@ -109,7 +110,8 @@ pub async fn finish_unchunked(
     let renditions = Renditions::new(&attempt.plan.spec.recipe, source)?;
     let reports = slice::from_ref(&report);
 
-    let assembly = assemble::assemble(source, &renditions, reports, &[])?;
+    let subtitles = attempt.read_file_tracks().await?;
+    let assembly = assemble::assemble(source, &renditions, reports, &[], &subtitles)?;
     let has_parts = assembly.files.iter().any(|file| file.bytes() > attempt.transcoder.part_bytes);
     let has_gaps = !find_gaps(&attempt.commands(source, &renditions), reports)?.is_empty();
     // With a function, two attempts could overwrite each other's outputs with different bytes.
@@ -150,16 +152,35 @@ pub async fn assemble(attempt: &Attempt<'_>) -> Result<Outcome, Failure> {
         return Ok(report.into_outcome(attempt.job));
     }
 
-    let layout = match &attempt.plan.input {
-        _ if !attempt.is_joining() => lay_out_upload(attempt).await?,
-        PlannedInput::Export(export) => recording::lay_out_export(attempt, export).await?,
-        _ => recording::lay_out_recording(attempt).await?,
+    let report = match &attempt.plan.media_of {
+        Some(earlier) => copy_with_subtitles(attempt, earlier).await?,
+        None => write_outputs(attempt, lay_out(attempt).await?).await?,
     };
-    let report = write_outputs(attempt, layout).await?;
 
     // All parts must go to the same multipart uploads, so the first attempt's report counts.
     let key = keys::report(attempt.job, name_report(attempt));
     Ok(attempt.store.get_or_insert(&key, report).await?.into_outcome(attempt.job))
+}
+
+async fn lay_out(attempt: &Attempt<'_>) -> Result<Layout, Failure> {
+    match &attempt.plan.input {
+        _ if !attempt.is_joining() => lay_out_upload(attempt).await,
+        PlannedInput::Export(export) => recording::lay_out_export(attempt, export).await,
+        _ => recording::lay_out_recording(attempt).await,
+    }
+}
+
+async fn copy_with_subtitles(
+    attempt: &Attempt<'_>,
+    earlier: &JobId,
+) -> Result<AssembleReport, Failure> {
+    let result = repackage::read_result(attempt, earlier).await?;
+    let mut report = write_outputs(attempt, repackage::lay_out(attempt, &result).await?).await?;
+    for output in &mut report.finished.outputs {
+        let original = result.outputs.iter().find(|original| original.name == output.name);
+        output.language = original.and_then(|original| original.language.clone());
+    }
+    Ok(report)
 }
 
 fn name_report(attempt: &Attempt<'_>) -> &'static str {
@@ -183,7 +204,8 @@ async fn lay_out_upload(attempt: &Attempt<'_>) -> Result<Layout, Failure> {
     let renditions = Renditions::new(&attempt.plan.spec.recipe, source)?;
     let commands = attempt.commands(source, &renditions);
     let paddings = padding::fill_gaps(attempt, &commands, &reports).await?;
-    let assembly = assemble::assemble(source, &renditions, &reports, &paddings)?;
+    let subtitles = attempt.read_file_tracks().await?;
+    let assembly = assemble::assemble(source, &renditions, &reports, &paddings, &subtitles)?;
     Ok(Layout::new(source, &renditions, assembly))
 }
 
@@ -310,15 +332,21 @@ fn describe_without_hash(attempt: &Attempt<'_>, file: &File) -> Output {
 
 /// Concatenates extents. An artifact is read only once, even if many of them lie in it.
 async fn join_extents(attempt: &Attempt<'_>, extents: &[Extent]) -> Result<Vec<u8>, Failure> {
-    let distinct: BTreeMap<_, _> =
-        extents.iter().map(|extent| (&extent.artifact, extent)).collect();
+    // The output of an earlier job can be far too large to be read entirely.
+    let is_output = |extent: &Extent| extent.artifact.starts_with(keys::RESULTS);
+    let of_artifacts = extents.iter().filter(|extent| !is_output(extent));
+    let distinct: BTreeMap<_, _> = of_artifacts.map(|extent| (&extent.artifact, extent)).collect();
     let contents: Vec<_> = attempt.read_artifacts(distinct.values().copied()).try_collect().await?;
     let artifacts: BTreeMap<_, _> = distinct.into_keys().zip(contents).collect();
 
-    let slices = extents.iter().map(|Extent { artifact, bytes, .. }| {
-        &artifacts[artifact][bytes.start as usize..bytes.end as usize]
-    });
-    Ok(slices.collect::<Vec<_>>().concat())
+    let mut slices = Vec::new();
+    for Extent { artifact, bytes, .. } in extents {
+        slices.push(match artifacts.get(artifact) {
+            Some(content) => content.slice(bytes.start as usize..bytes.end as usize),
+            None => attempt.store.get_range(artifact, bytes.clone()).await?,
+        });
+    }
+    Ok(slices.concat())
 }
 
 /// Writes one part of a large output, unless an earlier attempt has done so.

@@ -8,6 +8,7 @@ use tempfile::TempDir;
 use vp_common::process::find_binary;
 use vp_jobs::tasks::{Finished, Outcome, TRIAL_TASK, Task, TaskState};
 use vp_jobs::{Plan, Recipe, hash};
+use vp_media::model::subtitle_bundle::SubtitleBundle;
 use vp_media::model::warning::WarningCode;
 use vp_transcode::local::{Event, Runner, TaskFailure};
 use vp_transcode::planning::{Job, Settings};
@@ -34,6 +35,8 @@ pub struct Fixture {
     pub settings: Settings,
     /// The edits of the next jobs, as JSON.
     pub edits: Option<String>,
+    /// The subtitle files of the next jobs.
+    pub subtitles: SubtitleBundle,
     directory: TempDir,
 }
 
@@ -77,7 +80,8 @@ impl Fixture {
 
         let mut runner = Runner::new(&store_directory, forbid_crashes);
         runner.cores = CORES;
-        Self { runner, settings: Settings::default(), edits: None, directory }
+        let subtitles = SubtitleBundle::default();
+        Self { runner, settings: Settings::default(), edits: None, subtitles, directory }
     }
 
     pub fn store(&self) -> &(dyn Store + 'static) {
@@ -118,7 +122,8 @@ impl Fixture {
             vp_transcode::ffmpeg::inspect().await.unwrap();
         }
 
-        let result = self.runner.plan(clip, recipe, self.edits.clone(), self.settings).await;
+        let edits = self.edits.clone();
+        let result = self.runner.plan(clip, recipe, edits, &self.subtitles, self.settings).await;
         if let Ok(job) = &result
             && self.settings.scan_bytes == 0
         {

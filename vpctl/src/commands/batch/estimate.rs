@@ -3,7 +3,7 @@
 use vp_deploy::WorkerPrice;
 use vp_store::batches::{Estimate, SampleFailure, Workers};
 
-use super::render::describe_ignored;
+use super::render::{describe_ignored, describe_subtitles};
 use crate::terminal::Screen;
 use crate::view::table::render_fields;
 use crate::view::units::{format_cpu_time, format_seconds, format_size};
@@ -43,6 +43,8 @@ pub fn render(estimate: &Estimate, screen: &Screen) -> String {
     if estimate.skipped > 0 {
         rows.push(("skipped", format!("{}, done earlier and unchanged", estimate.skipped)));
     }
+    let subtitles = describe_subtitles(estimate.subtitles, estimate.unmatched_subtitles);
+    rows.extend(subtitles.map(|text| ("subtitles", text)));
     if estimate.ignored > 0 {
         rows.push(("ignored", describe_ignored(estimate.ignored)));
     }

@@ -60,6 +60,15 @@ pub fn describe_ignored(count: u64) -> String {
     format!("{count}, which are no videos, hidden or excluded")
 }
 
+/// Returns `None` if there are no subtitle files.
+pub fn describe_subtitles(used: u64, unmatched: u64) -> Option<String> {
+    match (used, unmatched) {
+        (0, 0) => None,
+        (_, 0) => Some(format!("{used} with their videos")),
+        _ => Some(format!("{used} with their videos, {unmatched} without a matching video")),
+    }
+}
+
 fn format_time_left(status: &Status) -> Option<String> {
     Some(format!("about {}", format_duration(status.left_s?.saturating_mul(1000))))
 }
@@ -77,6 +86,7 @@ pub fn render_details(status: &Status, screen: &Screen) -> String {
     add_row("videos", Some(format_counts(status)));
     let skipped = format!("{}, done earlier and unchanged", status.skipped);
     add_row("skipped", (status.skipped > 0).then_some(skipped));
+    add_row("subtitles", describe_subtitles(status.subtitles, status.unmatched_subtitles));
     add_row("ignored", (status.ignored > 0).then(|| describe_ignored(status.ignored)));
     let warned = format!("for {} of the delivered videos", status.warned);
     add_row("warnings", (status.warned > 0).then_some(warned));

@@ -73,6 +73,7 @@ async fn transcode_sample(store: &Store, path: &Path, screen: &Screen) -> Result
         recipe: "web",
         recipe_version: None,
         edits: None,
+        subtitles: None,
         metadata: &vp_jobs::records::Metadata::new(),
     };
     let id = jobs::submit(store, upload, &mut |_| ()).await?;

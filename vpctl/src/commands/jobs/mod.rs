@@ -18,6 +18,7 @@ use vp_store::jobs::{self, Changes, Job, JobState};
 use vp_store::search::{Filter, SearchState, search};
 use vp_store::{ClusterStore, Store, batches};
 use vp_trace::{TraceStore, otlp};
+use vp_transcode::cli::{LoadedSubtitles, SubtitlePath};
 
 use self::download::download;
 use self::edits::CheckedEdits;
@@ -59,6 +60,9 @@ pub async fn run(store: &Store, screen: &Screen, command: JobsCommand) -> Exit {
         }
         JobsCommand::Retry(arguments) => {
             retry(store, screen, &find(arguments.job.clone()).await?, arguments).await
+        }
+        JobsCommand::Subtitles { job, files, wait } => {
+            add_subtitles(store, screen, &find(job).await?, &files, wait).await
         }
     }
 }
@@ -209,10 +213,39 @@ async fn retry(store: &Store, screen: &Screen, job: &Job, arguments: RetryArgume
     };
     let owner = job.owner.as_deref().unwrap_or_default();
     let edits = CheckedEdits::new(&edits, &[])?.store(store, owner).await?;
-    let changes = Changes { recipe, recipe_version, edits, clears_edits: clear_edits };
+    let changes =
+        Changes { recipe, recipe_version, edits, clears_edits: clear_edits, ..Changes::default() };
+    resubmit(store, screen, job, &changes, wait).await
+}
 
+async fn add_subtitles(
+    store: &Store,
+    screen: &Screen,
+    job: &Job,
+    files: &[SubtitlePath],
+    wait: bool,
+) -> Exit {
+    if let Some(batch) = &job.batch {
+        let problem = format!("job {} belongs to batch {batch}", job.job);
+        let advice = "put the file beside its video, and start that batch again";
+        return Err(Failure::with_advice(problem, advice));
+    }
+    let loaded = LoadedSubtitles::read(files, job.file.as_deref().unwrap_or_default())
+        .map_err(|error| Failure::Usage(error.to_string()))?;
+    loaded.notes.iter().for_each(|note| screen.note(note));
+    resubmit(store, screen, job, &Changes { subtitles: loaded.bundle, ..Changes::default() }, wait)
+        .await
+}
+
+async fn resubmit(
+    store: &Store,
+    screen: &Screen,
+    job: &Job,
+    changes: &Changes,
+    wait: bool,
+) -> Exit {
     let id = &job.job;
-    let (new_id, new_key) = jobs::retry(store, job, &changes).await?;
+    let (new_id, new_key) = jobs::retry(store, job, changes).await?;
 
     if !wait {
         let output = json!({"job": new_id, "retry_of": id, "key": new_key});

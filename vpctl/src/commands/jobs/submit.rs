@@ -12,8 +12,11 @@ use tokio::time::Instant;
 use vp_aws::s3::StoreError;
 use vp_jobs::records::{MAX_METADATA_BYTES, Metadata, Output};
 use vp_jobs::{JobId, keys};
+use vp_media::model::subtitle_bundle::SubtitleBundle;
+use vp_media::model::subtitle_name::is_subtitle_file;
 use vp_store::jobs::{self, Job, JobState, NewUpload};
 use vp_store::{ClusterStore, Store};
+use vp_transcode::cli::{LoadedSubtitles, SubtitlePath};
 
 use super::download::download;
 use super::edits::CheckedEdits;
@@ -69,13 +72,13 @@ struct Submitter<'a> {
 pub async fn run(
     store: &Store,
     screen: &Screen,
-    options: SubmitArguments,
+    mut options: SubmitArguments,
     first_user: &str,
 ) -> Exit {
     refuse_urls(&options.files)?;
     let metadata = collect_metadata(&options.metadata)?;
     let recipe_version = pin_recipe(store, &options.recipe).await?;
-    let owner = options.owner.as_deref().unwrap_or(first_user);
+    let owner = &options.owner.clone().unwrap_or_else(|| first_user.to_owned());
     if !keys::is_owner(owner) {
         return Err(Failure::Usage(format!(
             "owner {owner:?}: letters, digits, - and _ are allowed, and dots inside; 64 at most"
@@ -85,6 +88,8 @@ pub async fn run(
         warn_of_unknown_owner(&web, screen, options.owner.as_deref()).await;
     }
     check_paths(&options).await?;
+    let subtitles = take_subtitles(&mut options)?;
+    subtitles.iter().flat_map(|loaded| &loaded.notes).for_each(|note| screen.note(note));
     let edits = CheckedEdits::new(&options.edits, &options.files)?.store(store, owner).await?;
 
     let submitter = Submitter {
@@ -100,10 +105,11 @@ pub async fn run(
         jobs: RefCell::default(),
         uploading: RefCell::default(),
     };
-    let files = options.files.iter().zip(choose_directories(&options));
-    let work = futures::future::join_all(
-        files.map(|(file, directory)| submitter.submit_file(file, directory)),
-    );
+    let files = options.files.iter().zip(choose_directories(&options)).zip(&subtitles);
+    let work =
+        futures::future::join_all(files.map(|((file, directory), loaded)| {
+            submitter.submit_file(file, &loaded.bundle, directory)
+        }));
 
     let limit = options.timeout.map_or(Duration::MAX, Duration::from_secs);
     let Some(outcomes) = until_ctrl_c(tokio::time::timeout(limit, work)).await else {
@@ -126,6 +132,18 @@ fn refuse_urls(files: &[PathBuf]) -> Result<(), Failure> {
          or POST /api/jobs of the HTTP API with one object",
         url.display()
     )))
+}
+
+/// Leaves only the videos in `files`, and returns the subtitles of each.
+fn take_subtitles(options: &mut SubmitArguments) -> Result<Vec<LoadedSubtitles>, Failure> {
+    let paths = options.files.extract_if(.., |file| is_subtitle_file(&file.to_string_lossy()));
+    options.subtitles.subtitles.extend(paths.map(|path| SubtitlePath { path, language: None }));
+    if options.files.is_empty() {
+        let advice =
+            "name its video too, or use `vpctl jobs subtitles JOB FILE` for a finished one";
+        return Err(Failure::Usage(format!("a subtitle file cannot be submitted alone; {advice}")));
+    }
+    options.subtitles.load(&options.files).map_err(|error| Failure::Usage(error.to_string()))
 }
 
 fn collect_metadata(entries: &[(String, String)]) -> Result<Metadata, Failure> {
@@ -198,11 +216,12 @@ impl Submitter<'_> {
     async fn submit_file(
         &self,
         file: &Path,
+        subtitles: &SubtitleBundle,
         directory: Option<PathBuf>,
     ) -> Result<Submission, Failure> {
         let name = &choose_label(file, &self.options.files);
         let started = Instant::now();
-        let mut submission = self.upload(file, name).await?;
+        let mut submission = self.upload(file, subtitles, name).await?;
         if !self.options.wait {
             let state = self.screen.paint(Style::Good, "submitted");
             let Submission { bytes, job, .. } = &submission;
@@ -222,7 +241,12 @@ impl Submitter<'_> {
         Ok(Submission { state: job.state, reason: job.reason, outputs: job.outputs, ..submission })
     }
 
-    async fn upload(&self, file: &Path, label: &str) -> Result<Submission, Failure> {
+    async fn upload(
+        &self,
+        file: &Path,
+        subtitles: &SubtitleBundle,
+        label: &str,
+    ) -> Result<Submission, Failure> {
         let name = &file_name(file);
         // An error means that the semaphore is closed, which never happens.
         let _permit = self.upload_permits.acquire().await.ok();
@@ -231,6 +255,7 @@ impl Submitter<'_> {
         let bar = add_bytes_bar(&self.bars, label, bytes);
         bar.set_message("uploading");
 
+        let subtitles = jobs::store_subtitles(self.store, self.owner, subtitles).await?;
         let key = jobs::create_key(self.owner, name);
         let upload = NewUpload {
             path: file,
@@ -240,6 +265,7 @@ impl Submitter<'_> {
             recipe: &self.options.recipe,
             recipe_version: self.recipe_version.as_deref(),
             edits: self.edits.as_deref(),
+            subtitles: subtitles.as_deref(),
             metadata: &self.metadata,
         };
         self.uploading.borrow_mut().insert(key.clone());
@@ -392,6 +418,7 @@ mod tests {
             output: Some(PathBuf::from("out")),
             timeout: None,
             edits: Default::default(),
+            subtitles: Default::default(),
         };
         assert_eq!(choose_directories(&options(&["a.mp4"])), [Some(PathBuf::from("out"))]);
         assert_eq!(

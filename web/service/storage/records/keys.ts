@@ -29,6 +29,9 @@ export const keys = {
   // Holds the driver's copy of a broadcast's `Plan`, from which it restores a damaged one.
   plan_copy: (job: string) =>
     `jobs/${job}/plan-copy.json`,
+  // Holds the job's copy of its `SubtitleBundle`, which does not expire.
+  job_subtitles: (job: string) =>
+    `jobs/${job}/subtitles.json`,
   // Holds the job's `JobResult`.
   result: (job: string) =>
     `jobs/${job}/result.json`,
@@ -191,6 +194,9 @@ export const keys = {
   // Holds each owner's seconds of CPU time, as one run of the driver has counted them on a day.
   usage: (day: string, run: string) =>
     `usage/${day}/${run}`,
+  // Holds the `SubtitleBundle` with this SHA-256. It expires like a watermark.
+  subtitles: (owner: string, sha256: string) =>
+    `subtitles/${owner}/${sha256}`,
   // Holds the tar archive with this SHA-256: the speech-to-text runtime or a model.
   speech_archive: (sha256: string) =>
     `captions/${sha256}`,

@@ -2,7 +2,7 @@
 //!
 //! `read` parses the index of a file into a [`Movie`], which lists each [`Sample`] of each
 //! [`Track`]. `slice` builds a small MP4 from some of those samples, and `write` builds the headers
-//! of the outputs.
+//! of the outputs. `subtitles` rewrites the header of a finished one.
 //!
 //! The `mp4_atom` crate handles the boxes whose fields matter here. All others are copied as bytes.
 //! That includes the sample description, so slicing works for every codec that ffmpeg knows. Only
@@ -18,6 +18,7 @@ mod read;
 mod sample;
 mod sample_table;
 mod slice;
+mod subtitles;
 mod track;
 pub(crate) mod write;
 
@@ -32,4 +33,5 @@ pub(crate) use description::{
 pub use fragments::{Prefetched, copy_excerpts, is_fragmented};
 pub use read::{Movie, begins_as_mp4, find_incomplete_fragment};
 pub use sample::Sample;
+pub use subtitles::FinishedMp4;
 pub use track::Track;

@@ -22,7 +22,7 @@ const PROBE_BYTES: u64 = 5_000_000;
 const MAX_CHAPTERS: usize = 1000;
 
 /// Decides which children of `moov` and `trak` are copied into a slice.
-type BoxFilter = fn(&FourCc) -> bool;
+pub(super) type BoxFilter = fn(&FourCc) -> bool;
 
 /// The samples that a slice takes from one track.
 struct Selection<'a> {
@@ -171,7 +171,12 @@ fn rewrite_trak(trak: &[u8], track: &Track, samples: Vec<Sample>, keep: BoxFilte
 
 /// Copies the children of `parent` that `keep` accepts, and replaces the content of the descendant
 /// at the end of `path`.
-fn replace_box(parent: &[u8], path: &[&FourCc], replacement: &[u8], keep: BoxFilter) -> Vec<u8> {
+pub(super) fn replace_box(
+    parent: &[u8],
+    path: &[&FourCc],
+    replacement: &[u8],
+    keep: BoxFilter,
+) -> Vec<u8> {
     let Some((&step, rest)) = path.split_first() else { return replacement.to_vec() };
     let mut copy = Vec::new();
     for (kind, content) in parse_boxes(parent).filter(|(kind, _)| keep(kind)) {

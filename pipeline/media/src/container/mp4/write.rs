@@ -14,7 +14,7 @@ use crate::model::cue::Cue;
 use crate::model::source::{Label, Mapping, Projection, Size, VideoTrack};
 use crate::model::time::TimeBase;
 
-const MOVIE_TIMESCALE: u32 = 90_000;
+pub(super) const MOVIE_TIMESCALE: u32 = 90_000;
 /// A CMAF file has only one track.
 const CMAF_TRACK_ID: u32 = 1;
 const VERSION_1: &[u8] = &[1, 0, 0, 0];
@@ -61,11 +61,9 @@ pub fn encode_movie_header(tracks: &[Track], chapters: &[Cue], data_bytes: u64) 
     let encode_moov = |data_start| {
         let mut moov = encode_mvhd(duration, tracks.len());
         for (id, track) in (1..).zip(tracks) {
-            let mut extra_boxes = wrap(b"edts", &[&encode(&track.build_edit_list())]);
-            if matches!(track.content, Content::Video(..) | Content::Audio) {
-                extra_boxes.extend(&chapter_reference);
-            }
-            moov.extend(track.encode_trak(id, data_start, &extra_boxes));
+            let is_media = matches!(track.content, Content::Video(..) | Content::Audio);
+            let tref = if is_media { chapter_reference.as_slice() } else { &[] };
+            moov.extend(track.encode_progressive_trak(id, data_start, tref));
         }
         moov.extend(encode_nero_chapters(chapters));
         moov
@@ -126,7 +124,7 @@ pub fn encode_segment_header(number: u32, decode_time: u64, samples: &[Sample]) 
 
 /// A header points to the data behind it, so it must know its own size. A trial run finds that
 /// size, which does not depend on the offsets in the header.
-fn encode_with_own_size(encode_header: impl Fn(u64) -> Vec<u8>) -> Vec<u8> {
+pub(super) fn encode_with_own_size(encode_header: impl Fn(u64) -> Vec<u8>) -> Vec<u8> {
     let size = encode_header(0).len();
     encode_header(size as u64)
 }
@@ -222,6 +220,12 @@ impl Track<'_> {
         }
         entries.push(build_entry(end - start, Some(media_start)));
         Elst { entries }
+    }
+
+    /// Works like [`Self::encode_trak`], and adds the edit list.
+    pub(super) fn encode_progressive_trak(&self, id: u32, data_start: u64, tref: &[u8]) -> Vec<u8> {
+        let edts = wrap(b"edts", &[&encode(&self.build_edit_list())]);
+        self.encode_trak(id, data_start, &[&edts, tref].concat())
     }
 
     /// Encodes the track for a file whose sample data starts at the byte offset `data_start`.

@@ -71,7 +71,7 @@ pub fn create_group<'a>(
 
     let mut group: Vec<AlternativeMedia> = Vec::new();
     for (uri, label) in members {
-        let language = label.language_tag().map(str::to_owned);
+        let language = label.language_tag();
         // The default is the first audio track, or the first subtitles that the source marks so.
         let has_default = group.iter().any(|member| member.default);
         let is_default = !has_default && (is_audio || label.is_default);
@@ -197,7 +197,7 @@ fn declare_closed_captions(
     })
 }
 
-fn serialize(playlist: &Playlist) -> Vec<u8> {
+pub fn serialize(playlist: &Playlist) -> Vec<u8> {
     let mut bytes = Vec::new();
     playlist.write_to(&mut bytes).expect("writing to a vector cannot fail");
     bytes

@@ -1,10 +1,12 @@
 //! The playlists of a finished HLS output.
 
 use m3u8_rs::{
-    AlternativeMedia, AlternativeMediaType, ByteRange, Map, MediaPlaylistType, MediaSegment,
-    VariantStream,
+    AlternativeMedia, AlternativeMediaType, ByteRange, Map, MasterPlaylist, MediaPlaylistType,
+    MediaSegment, Playlist, VariantStream,
 };
 
+use crate::model::language::normalize_language_tag;
+use crate::model::source::Label;
 use crate::model::time::{SEGMENT_OFFSET_S, to_f64};
 use crate::package::file::File;
 use crate::package::hls::playlist;
@@ -96,6 +98,70 @@ fn create_subtitle_group(tracks: &[Subtitles]) -> Vec<AlternativeMedia> {
         member.characteristics = track.is_generated.then(|| GENERATED.to_owned());
     }
     group
+}
+
+/// A master playlist that was written earlier, and is to get further subtitles.
+pub struct FinishedMaster {
+    /// It lacks the subtitles.
+    playlist: MasterPlaylist,
+    subtitles: Vec<Subtitles>,
+    /// Where the subtitles belong among the playlist's other `EXT-X-MEDIA`.
+    position: usize,
+}
+
+impl FinishedMaster {
+    pub fn parse(content: &[u8]) -> Option<Self> {
+        let mut playlist = m3u8_rs::parse_master_playlist_res(content).ok()?;
+        let is_subtitles =
+            |member: &mut AlternativeMedia| member.media_type == AlternativeMediaType::Subtitles;
+        let members = playlist.alternatives.extract_if(.., is_subtitles);
+        let subtitles = members.map(describe_subtitles).collect::<Option<_>>()?;
+
+        let is_audio =
+            |member: &&AlternativeMedia| member.media_type == AlternativeMediaType::Audio;
+        let position = playlist.alternatives.iter().filter(is_audio).count();
+        (!playlist.variants.is_empty()).then_some(Self { playlist, subtitles, position })
+    }
+
+    /// Returns the index of the last subtitles that these replace, or else the next free one.
+    pub fn find_place(&self, label: &Label) -> usize {
+        let replaced = self.subtitles.iter().rposition(|old| old.label.is_replaced_by(label));
+        replaced.unwrap_or(self.subtitles.len())
+    }
+
+    pub(in crate::package) fn put_subtitles(&mut self, index: usize, subtitles: Subtitles) {
+        match self.subtitles.get_mut(index) {
+            Some(replaced) => *replaced = subtitles,
+            None => self.subtitles.push(subtitles),
+        }
+    }
+
+    pub fn write(mut self, stem: &str) -> File {
+        let group = create_subtitle_group(&self.subtitles);
+        for variant in &mut self.playlist.variants {
+            variant.subtitles = group.first().map(|member| member.group_id.clone());
+        }
+        self.playlist.alternatives.splice(self.position..self.position, group);
+
+        let content = playlist::serialize(&Playlist::MasterPlaylist(self.playlist));
+        File::from_bytes(name_playlist(stem), content)
+    }
+}
+
+/// Undoes what [`create_subtitle_group`] has done for a member.
+fn describe_subtitles(member: AlternativeMedia) -> Option<Subtitles> {
+    let tag = member.language.unwrap_or_default();
+    let label = Label {
+        language: normalize_language_tag(&tag),
+        subtag: tag.split_once('-').map(|(_, subtag)| subtag.to_owned()),
+        title: Some(member.name),
+        is_default: member.default,
+        is_forced: member.forced,
+        purpose: None,
+    };
+    let stem = member.uri?.strip_suffix(".m3u8")?.to_owned();
+    let is_generated = member.characteristics.is_some_and(|list| list == GENERATED);
+    Some(Subtitles { stem, label, is_generated })
 }
 
 /// Writes the WebVTT header line that relates the times of cues to those of the segments.

@@ -7,6 +7,7 @@ mod print;
 mod progress;
 mod recipes;
 mod run;
+mod subtitles;
 
 use std::fs;
 use std::io::{self, ErrorKind, Write};
@@ -49,6 +50,7 @@ async fn main() -> ExitCode {
 async fn execute(arguments: &Arguments) -> Result<String, Error> {
     match &arguments.command {
         Command::Run(run_arguments) => run::run(run_arguments, arguments.json).await,
+        Command::Subtitles(files) => subtitles::run(files, arguments.json),
         Command::Recipes => Ok(print::format_recipes(&recipes::load_all()?, arguments.json)),
     }
 }

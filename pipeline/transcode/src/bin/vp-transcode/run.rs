@@ -3,10 +3,12 @@
 use std::env;
 use std::fs::File;
 use std::path::Path;
+use std::slice;
 use std::time::Instant;
 
 use vp_jobs::Recipe;
 use vp_media::model::recipe::Kind;
+use vp_media::model::subtitle_bundle::SubtitleBundle;
 use vp_sandbox::Confinement;
 use vp_transcode::archives::find_user_cache;
 use vp_transcode::archives::{SpeechArchives, pack_speech};
@@ -30,11 +32,14 @@ pub async fn run(arguments: &RunArguments, as_json: bool) -> Result<String, Erro
     let functions = functions::pack(&arguments.functions).await?;
     let recipe = functions::build_recipe(arguments.recipe.as_deref(), &functions)?;
     let edits = arguments.edits.load().map_err(Error::usage)?;
+    let loaded = arguments.subtitles.load(slice::from_ref(video)).map_err(Error::usage)?;
+    let subtitles = loaded.into_iter().next().unwrap_or_default();
+    subtitles.notes.iter().for_each(|note| print::write_stderr(note));
 
     if arguments.dry_run {
         let work_directory = create_work_directory(&env::temp_dir())?;
         let runner = create_runner(work_directory.path(), arguments, Progress::start());
-        let job = plan(&runner, video, recipe, edits).await?;
+        let job = plan(&runner, video, recipe, edits, &subtitles.bundle).await?;
         return Ok(print::format_plan(&job, as_json)?);
     }
 
@@ -48,7 +53,7 @@ pub async fn run(arguments: &RunArguments, as_json: bool) -> Result<String, Erro
     for function in functions.values() {
         runner.add_function(function)?;
     }
-    let job = plan(&runner, video, recipe, edits).await?;
+    let job = plan(&runner, video, recipe, edits, &subtitles.bundle).await?;
 
     // The model is a large download, so it waits until the job is known to be possible.
     let speech = prepare_captions(&job.plan.spec.recipe, &arguments.model, &progress).await?;
@@ -79,6 +84,7 @@ async fn plan(
     video: &Path,
     recipe: Recipe,
     edits: LoadedEdits,
+    subtitles: &SubtitleBundle,
 ) -> Result<Job, Error> {
     let edits_json = edits.to_json();
     if let Some(png) = edits.watermark {
@@ -86,7 +92,7 @@ async fn plan(
     }
     // The settings decide how a file is probed and split, so they must be those of a cluster.
     let settings = Settings { has_kafka: false, ..Settings::default() };
-    let planned = runner.plan(video, recipe, edits_json, settings).await;
+    let planned = runner.plan(video, recipe, edits_json, subtitles, settings).await;
     if planned.is_err() {
         ffmpeg::check_ffprobe().await.map_err(|error| Error::Failed(error.to_string()))?;
     }
