@@ -9,10 +9,11 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use tokio::task::spawn_blocking;
 use vp_jobs::input::Upload;
 use vp_media::MediaError;
 use vp_media::container::matroska::Matroska;
-use vp_media::container::{Aperture, ReadAt, Slice, mp4};
+use vp_media::container::{Aperture, Changes, ReadAt, Slice, find_changes, mp4};
 use vp_media::encode::ffprobe::{decode_watermark, show_header, show_packets};
 use vp_media::model::limits::Limits;
 use vp_media::probe::ffprobe::{Header, Packets};
@@ -59,6 +60,12 @@ pub struct Report {
     pub apertures: Vec<Aperture>,
     /// An incomplete fragment was cut off.
     pub is_shortened: bool,
+    /// The file consists of several recordings, of which ffprobe may have read only the first.
+    #[serde(default)]
+    pub has_sections: bool,
+    /// See [`Changes::media_ids`].
+    #[serde(default)]
+    pub media_ids: Vec<u32>,
 }
 
 impl Report {
@@ -140,12 +147,23 @@ pub(crate) async fn run_query(tools: &Tools, query: Query, name: &str) -> Result
     let (header_exit, packets_exit) = tokio::join!(print_output, list_packets);
     report.errors = header_exit?.errors();
     report.packet_errors = match packets_exit {
-        Ok(exit) => exit.errors(),
+        Ok(exit) => {
+            report.packets.mark_corrupt(&exit.decoding.corrupt_packets);
+            exit.errors()
+        }
         // A bad header explains the failure better, and the caller will refuse it.
         Err(_) if report.parse_header().is_err() => String::new(),
         Err(failure) => return Err(failure),
     };
-    Ok(report)
+
+    let Changes { sections, media_ids } = read_changes(tools, name).await?;
+    Ok(Report { has_sections: !sections.is_empty(), media_ids, ..report })
+}
+
+/// Follows the headers throughout a file in the scratch directory.
+pub(crate) async fn read_changes(tools: &Tools, name: &str) -> Result<Changes, Failure> {
+    let mut file = tools.scratch.open_file(name)?;
+    Ok(spawn_blocking(move || find_changes(&mut file)).await??)
 }
 
 fn read_apertures(file: &mut dyn ReadAt) -> Result<Vec<Aperture>, MediaError> {

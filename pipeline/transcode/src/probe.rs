@@ -10,7 +10,7 @@ use vp_media::model::source::Source;
 use vp_media::plan::job::Probe;
 use vp_media::probe::ffprobe::{Header, Packets};
 use vp_media::probe::index::Index;
-use vp_media::probe::{ContainerIndex, describe, describe_truncation};
+use vp_media::probe::{ContainerIndex, check_late_tracks, describe, describe_truncation};
 
 use crate::failure::Failure;
 use crate::ffprobe::{Ffprobe, Query, Report, Request, run_query};
@@ -30,11 +30,13 @@ pub struct Scan {
 impl Scan {
     pub fn from_report(report: Report) -> Result<Self, Failure> {
         let header = report.parse_header()?;
-        let Report { packets, packet_errors, is_shortened, .. } = report;
+        let Report { packets, packet_errors, is_shortened, has_sections, media_ids, .. } = report;
 
         let mut source = describe(&header, &packets)?;
         let warning = describe_truncation(&header, &packets, &packet_errors, is_shortened);
         source.warnings.extend(warning);
+        source.warnings.extend(check_late_tracks(&header, &media_ids));
+        source.has_sections = has_sections;
         Ok(Self { source, header, packets })
     }
 

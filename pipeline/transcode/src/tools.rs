@@ -16,6 +16,7 @@ use vp_media::encode::compatibility::{self, Version};
 use vp_media::model::limits::Limits;
 use vp_media::model::source::Size;
 use vp_media::model::time::format_duration;
+use vp_media::package::decoding::DecoderLog;
 
 use crate::activity::{Meter, SAMPLE_INTERVAL, wait_for_hang};
 use crate::failure::Failure;
@@ -25,7 +26,7 @@ use crate::scratch::Scratch;
 /// These options only choose what is printed. `level` puts a tag such as `[error]` on each line.
 const FFMPEG_OPTIONS: &[&str] =
     &["-nostdin", "-hide_banner", "-nostats", "-v", "level+info", "-y", "-progress", "pipe:1"];
-const FFPROBE_OPTIONS: &[&str] = &["-v", "level+error"];
+const FFPROBE_OPTIONS: &[&str] = &["-v", "level+warning"];
 const SPEECH_TO_TEXT: &str = "Speech-to-text";
 
 /// Decoding one frame can take long, but not this long.
@@ -42,9 +43,6 @@ const EXIT_DYNAMIC_LINKER_FAILED: i32 = 127;
 const EXIT_ASKED_TO_STOP: i32 = 255;
 const MEMORY_ERROR: &str = "Cannot allocate memory";
 const DISK_ERRORS: [&str; 2] = ["No space left on device", "Input/output error"];
-/// The first is the message of ffmpeg 5, and the others are those of ffmpeg 7.
-const DECODE_ERRORS: [&str; 3] =
-    ["Error while decoding stream", "Error submitting packet to decoder", "Decoding error"];
 /// ffmpeg 7 logs these when a thread ends after an error. Other threads may log frames in between.
 const THREAD_ERRORS: [&str; 2] = ["Task finished with error code", "Terminating thread"];
 /// The names of ffmpeg's filters, and of the encoders and the muxer that vp uses, begin like this.
@@ -91,8 +89,7 @@ pub struct Exit {
     first_recent_error: Option<String>,
     has_frame_since_error: bool,
     exceeds_pixel_limit: bool,
-    /// ffmpeg skips a packet that it cannot decode, and still succeeds.
-    pub has_skipped_packets: bool,
+    pub decoding: DecoderLog,
     pub largest_frame: Option<Size>,
     /// The frames of the chunk, or of the entire file, that ffmpeg has decoded.
     pub frames: u64,
@@ -109,10 +106,10 @@ impl Exit {
             }
         }
         self.has_closed_captions |= mentions_closed_captions(line);
+        self.decoding.add_line(line);
 
         let Some(message) = parse_error(line) else { return };
         self.exceeds_pixel_limit |= message.contains("exceeds specified max pixel count");
-        self.has_skipped_packets |= DECODE_ERRORS.iter().any(|error| message.contains(error));
 
         let message: String = message.chars().take(MAX_ERROR_CHARS).collect();
         self.note_possible_cause(line, &message);

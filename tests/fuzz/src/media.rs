@@ -1,9 +1,8 @@
 //! The targets for `vp-media`, whose container readers run outside ffmpeg's sandbox.
 
 use vp_media::MediaError;
-use vp_media::container::InMemory;
 use vp_media::container::matroska::Matroska;
-use vp_media::container::mp4;
+use vp_media::container::{InMemory, find_changes, mp4};
 use vp_media::live::Recording;
 use vp_media::model::recipe::Recipe;
 use vp_media::probe::ffprobe::{Header, Packets};
@@ -13,6 +12,7 @@ use vp_media::probe::{ContainerIndex, describe};
 use crate::Parser;
 
 pub const TARGETS: &[(&str, Parser)] = &[
+    ("changes", has_sections),
     ("ffprobe-report", |bytes| read_ffprobe_report(bytes).is_some()),
     ("live-recording", |bytes| Recording::parse(bytes).is_ok()),
     ("matroska", |bytes| read_matroska(bytes).unwrap_or(false)),
@@ -29,6 +29,10 @@ fn read_ffprobe_report(bytes: &[u8]) -> Option<Index> {
 
     let source = describe(&header, &packets).ok()?;
     Index::from_packets(&mut InMemory(&[0; 1000]), &header, packets, &source).ok()
+}
+
+fn has_sections(bytes: &[u8]) -> bool {
+    find_changes(&mut InMemory(bytes)).is_ok_and(|changes| !changes.sections.is_empty())
 }
 
 fn read_mp4(bytes: &[u8]) -> bool {

@@ -542,11 +542,12 @@ TrackUse = Literal[
 
 # The kind of a warning. Code branches on this, and people read the message.
 WarningCode = Literal[
-    "truncated", "damaged_track", "damaged_timestamps", "programs_left_out",
-    "video_left_out", "audio_left_out", "subtitles_left_out", "subtitle_file_lost",
-    "too_many_tracks", "channels_guessed", "dolby_vision", "alpha_ignored",
-    "closed_captions_lost", "loudness_missed", "no_captions", "live_input_lost",
-    "not_recorded", "function_failed", "leftover_files"
+    "truncated", "incomplete", "damaged_track", "damaged_timestamps",
+    "programs_left_out", "video_left_out", "audio_left_out", "subtitles_left_out",
+    "subtitle_file_lost", "too_many_tracks", "limit_reached", "channels_guessed",
+    "dolby_vision", "alpha_ignored", "closed_captions_lost", "loudness_missed",
+    "no_captions", "live_input_lost", "not_recorded", "function_failed",
+    "leftover_files"
 ]
 
 MAX_FAILURES: dict[TaskState, int] = {

@@ -8,6 +8,7 @@ use std::ops::Range;
 
 use super::aperture::Aperture;
 use super::bytes::{ReadAt, read_up_to};
+use super::changes::{Cutter, Section};
 use crate::error::{BadVideo, MediaError};
 use crate::model::source::{Crop, Size};
 use crate::model::time::MAX_TICKS;
@@ -117,6 +118,9 @@ impl Matroska {
         if self.segment.end > file.size() {
             return Err(reject_index("the file is cut off"));
         }
+        if let Some((EBML, _)) = locate_element(file, self.segment.end)? {
+            return Err(reject_index("another file follows"));
+        }
         let tracks = self.read_element(file, TRACKS)?;
         let cues = self.read_element(file, CUES)?;
 
@@ -140,15 +144,29 @@ impl Matroska {
 
     /// Returns the byte offsets of all clusters. It reads once for each, so it suits local files.
     pub fn locate_clusters(&self, file: &mut dyn ReadAt) -> Result<Vec<u64>, MediaError> {
-        let mut clusters = Vec::new();
+        self.locate_all(file, CLUSTER)
+    }
+
+    /// Cuts a local file where another one was appended to it.
+    pub(super) fn find_sections(&self, file: &mut dyn ReadAt) -> Result<Vec<Section>, MediaError> {
+        let mut cutter = Cutter::default();
+        for position in self.locate_all(file, EBML)? {
+            cutter.cut(position, None);
+        }
+        Ok(cutter.finish(file.size()))
+    }
+
+    /// Returns the byte offsets of the elements with this id, from the first cluster on.
+    fn locate_all(&self, file: &mut dyn ReadAt, wanted_id: u64) -> Result<Vec<u64>, MediaError> {
+        let mut positions = Vec::new();
         let mut position = self.first_cluster;
         while let Some((id, content)) = locate_element(file, position)? {
-            if id == CLUSTER {
-                clusters.push(position);
+            if id == wanted_id {
+                positions.push(position);
             }
             position = content.end;
         }
-        Ok(clusters)
+        Ok(positions)
     }
 
     /// Records the positions that the seek head lists, which include elements after the clusters.

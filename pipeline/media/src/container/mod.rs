@@ -8,12 +8,17 @@
 
 mod aperture;
 mod bytes;
+mod changes;
+mod flv;
 pub mod matroska;
 pub mod mp4;
 pub mod mpegts;
 pub mod mxf;
 mod packet;
+mod sections;
 
 pub use aperture::Aperture;
 pub use bytes::{InMemory, ReadAt, Slice};
+pub use changes::{Changes, MAX_SECTIONS, Section};
 pub use packet::Packet;
+pub use sections::find_changes;

@@ -12,4 +12,6 @@ pub struct Packet {
     pub is_keyframe: bool,
     /// An edit list hides the packet, so it is decoded but not presented.
     pub is_hidden: bool,
+    /// The demuxer of a transport stream has missed a part of it.
+    pub is_corrupt: bool,
 }

@@ -31,9 +31,28 @@ pub fn show_header(file: &str, limits: &Limits) -> Args {
 pub fn show_packets(file: &str, limits: &Limits) -> Args {
     let mut args = allow_containers(CONTAINERS);
     args.extend(limit_pixels(limits.pixels));
+    args.extend(skip_any_damage());
     args.extend(args!["-show_entries", "packet=stream_index,pts,dts,duration,pos,flags"]);
     args.extend(args!["-of", "csv=p=0", file]);
     args
+}
+
+/// Prints each packet of one stream of `file`, followed by a line for each frame or cue that it
+/// yields, for [`crate::package::decoding::Discards`].
+pub fn show_decoded(file: &str, container: &str, specifier: &str, limits: &Limits) -> Args {
+    let entries = "packet=pts,duration,size,flags:frame=media_type:subtitle=media_type";
+    let mut args = allow_containers(container);
+    args.extend(limit_pixels(limits.pixels));
+    args.extend(skip_any_damage());
+    // Like the encode, this keeps the cues that are not UTF-8.
+    args.extend(args!["-sub_charenc_mode", "ignore"]);
+    args.extend(args!["-select_streams", specifier, "-show_entries", entries, "-of", "csv", file]);
+    args
+}
+
+/// Unlike ffmpeg, ffprobe would take 64 KB of damage in a transport stream for the end of the file.
+fn skip_any_damage() -> Args {
+    args!["-resync_size", i32::MAX]
 }
 
 /// Prints a line if [`WATERMARK`] is a PNG that decodes without errors.

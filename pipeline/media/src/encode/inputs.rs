@@ -63,13 +63,21 @@ pub(super) fn configure_video(track: &VideoTrack, specifier: &str) -> Args {
 
 /// Opens the entire source as input 0, followed by the extracted file of each AMR track.
 pub(super) fn open_unchunked(source: &Source, limits: &Limits, file: &str) -> Args {
-    let mut args = configure_decoding(source, limits);
+    let mut args = discard_corrupt_packets(source);
+    args.extend(configure_decoding(source, limits));
     args.extend(args!["-i", file]);
 
     for track_index in list_amr_tracks(source) {
         args.extend(args!["-i", amr_file(track_index)]);
     }
     args
+}
+
+/// What is left of a damaged audio packet can decode with another sample rate, and then upsets
+/// ffmpeg's clock for seconds. The flag is not always set, because the demuxer also calls the last
+/// packet before each join of two intact transport streams corrupt.
+fn discard_corrupt_packets(source: &Source) -> Args {
+    if source.lacks_audio_packets() { args!["-fflags", "+discardcorrupt"] } else { Args::new() }
 }
 
 /// Opens the slice in [`INPUT`], and keeps its timestamps.
@@ -85,7 +93,7 @@ pub(super) fn open_chunk_in(file: &str, source: &Source, limits: &Limits) -> Arg
 
 /// Opens the slice of an audio chunk, with timestamps scaled by [`choose_input_scale`].
 pub(super) fn open_audio_chunk(source: &Source, limits: &Limits, chunk: &AudioChunk) -> Args {
-    let mut args = Args::new();
+    let mut args = discard_corrupt_packets(source);
     for track in &source.audio_tracks {
         for stream in track.streams().into_iter().filter_map(|stream| chunk.input.stream(stream)) {
             let option = format!("-itsscale:{}", stream.specifier);

@@ -5,6 +5,7 @@
 //! `inputs`, followed by `video_outputs` and `audio_outputs`, which combine `filters` with the
 //! options in `encoders`. The command of a live chunk has its own shape, and is in `live`.
 //! [`passes`] says which commands a task runs, and connects them with the job's functions.
+//! [`joining`] first makes one file of a source that consists of several recordings.
 //!
 //! One decode feeds all renditions. Thread counts are fixed and bit-exact algorithms are chosen, so
 //! that other machines write the same bytes. `docs/internals/pipeline.md` says how far that goes.
@@ -19,6 +20,7 @@ pub mod ffprobe;
 pub mod files;
 pub(crate) mod filters;
 mod inputs;
+pub mod joining;
 pub mod live;
 pub mod loudness;
 pub mod passes;

@@ -77,6 +77,17 @@ pub(super) fn map_outputs<'a>(branches: impl IntoIterator<Item = &'a Branch>) ->
     args
 }
 
+/// Returns the filters that make progressive, cropped and opaque frames of the decoded ones.
+pub(super) fn prepare_frames(track: &VideoTrack) -> Vec<String> {
+    [
+        scaling::clear_refused_matrix(track),
+        timing::deinterlace(track),
+        scaling::crop(track),
+        scaling::composite_over_black(track),
+    ]
+    .concat()
+}
+
 /// Collects the video outputs of one command.
 pub(super) struct VideoOutputs<'a> {
     source: &'a Source,
@@ -112,13 +123,7 @@ impl<'a> VideoOutputs<'a> {
             renditions,
             track,
             shift,
-            preparation: [
-                scaling::clear_refused_matrix(track),
-                timing::deinterlace(track),
-                scaling::crop(track),
-                scaling::composite_over_black(track),
-            ]
-            .concat(),
+            preparation: prepare_frames(track),
             conversion: scaling::turn(track),
             is_transformed: false,
             watermark_input: inputs::locate_watermark(source),

@@ -12,6 +12,7 @@ pub mod colours;
 pub mod cue;
 pub mod edits;
 pub mod fitting;
+pub mod flaw;
 pub mod function;
 pub mod ladder;
 pub mod language;

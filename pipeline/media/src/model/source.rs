@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::colours::{Colours, Matrix, RefusedMatrix};
 use crate::model::fitting::Fitting;
+use crate::model::flaw::{Flaw, FlawKind};
 use crate::model::language::find_language;
 use crate::model::time::{ROUNDING_S, TimeBase, to_f64};
 use crate::model::tracks::{SourceTrack, TrackUse};
@@ -36,6 +37,9 @@ const MIN_HOLD_S: f64 = 0.5;
 /// Outputs are limited to 4K by default, because players refuse larger H.264.
 const DEFAULT_MAX_HEIGHT: u32 = 2160;
 
+/// Chapters are part of the plan, which must stay small.
+pub(crate) const MAX_CHAPTERS: usize = 1000;
+
 /// Everything that later stages need to know about the input of a job.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Source {
@@ -57,6 +61,12 @@ pub struct Source {
     pub tracks: Vec<SourceTrack>,
     /// What probing has found, although not all of it may matter for the recipe.
     pub warnings: Vec<Warning>,
+    /// What the packets show of damage. The times ignore any trim.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub flaws: Vec<Flaw>,
+    /// The file consists of several recordings, and this may describe only the first of them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_sections: bool,
     /// If this is set, the other times describe only the part that is kept.
     pub trim: Option<Trim>,
     /// Without this, all frames of all renditions are encoded. That holds for broadcasts, and for
@@ -84,6 +94,15 @@ impl Source {
         let Some(VideoTrack { timing, .. }) = &self.video_track else { return self.duration_s };
         let held_s = self.end_s() - timing.end_s();
         if held_s > MIN_HOLD_S { timing.duration_s + held_s } else { timing.duration_s }
+    }
+
+    /// Returns whether audio was lost on the way to the file, as in a broadcast with bad reception.
+    pub(crate) fn lacks_audio_packets(&self) -> bool {
+        let video_index = self.video_track.as_ref().map(|track| track.stream.index);
+        self.flaws.iter().any(|flaw| match flaw.kind {
+            FlawKind::Missing => Some(flaw.stream) != video_index,
+            kind => kind == FlawKind::Skipped,
+        })
     }
 
     /// Iterates over the video stream and then the audio streams.
@@ -425,6 +444,9 @@ pub struct Subtitles {
     /// The track is extracted as ASS instead of WebVTT.
     #[serde(default)]
     pub is_ass: bool,
+    /// The packets are commands for a CEA-608 decoder, so a cue depends on those around it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_cea608: bool,
 }
 
 /// The metadata with which a player lists a track in its menu.

@@ -178,6 +178,16 @@ impl AudioChunk {
         aac::nominal_start_s(self.segments.end)
     }
 
+    /// Returns the chunk's interval in seconds. Like that of [`VideoChunk::span`], it is open-ended
+    /// for the first and the last chunk.
+    pub(crate) fn own_span_s(&self, source: &Source) -> Range<f64> {
+        let ends_s = source.audio_tracks.iter().map(|track| track.end_s);
+        let segment_count = aac::count_segments(ends_s.fold(source.duration_s, f64::max));
+        let start_s = if self.segments.start == 0 { f64::MIN } else { self.start_s() };
+        let end_s = if self.segments.end >= segment_count { f64::MAX } else { self.end_s() };
+        start_s..end_s
+    }
+
     /// Whether no later chunk has a segment of this track.
     pub(crate) fn is_last_for(&self, track: &AudioTrack) -> bool {
         self.segments.end >= aac::count_segments(track.end_s)

@@ -3,6 +3,8 @@
 //! *The timeline* is the time axis of the outputs. It begins at 0, whereas the timestamps of a
 //! source file can begin anywhere.
 
+use std::ops::Range;
+
 use num_rational::Rational64;
 use serde::{Deserialize, Serialize};
 
@@ -12,6 +14,8 @@ pub const SEGMENT_OFFSET_S: i64 = 10;
 pub(crate) const ROUNDING_S: f64 = 0.0015;
 /// Larger timestamps in a file are not accepted, so that adding a few of them cannot overflow.
 pub(crate) const MAX_TICKS: u64 = 1 << 56;
+/// A warning names this many intervals, and sums up the others.
+const MAX_NAMED_SPANS: usize = 5;
 
 /// The duration of one tick, in seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,6 +72,34 @@ pub fn parse_ratio(text: &str) -> Option<Rational64> {
 
 pub fn to_f64(ratio: Rational64) -> f64 {
     *ratio.numer() as f64 / *ratio.denom() as f64
+}
+
+/// Formats a time in a video as players show it, as in `0:09.3` or `1:02:03.0`.
+pub fn format_position(seconds: f64) -> String {
+    let tenths = (seconds * 10.0).round() as u64;
+    let minutes = tenths / 600;
+    let within_minute = format!("{:02}.{}", tenths / 10 % 60, tenths % 10);
+    match minutes / 60 {
+        0 => format!("{minutes}:{within_minute}"),
+        hours => format!("{hours}:{:02}:{within_minute}", minutes % 60),
+    }
+}
+
+/// Describes sorted intervals, as in `at 0:02.0, and between 0:09.3 and 0:12.3`.
+pub fn describe_spans(spans_s: &[Range<f64>]) -> String {
+    let describe = |span_s: &Range<f64>| {
+        let [start, end] = [span_s.start, span_s.end].map(format_position);
+        let is_brief = span_s.end - span_s.start < 0.15;
+        if is_brief { format!("at {start}") } else { format!("between {start} and {end}") }
+    };
+    let (named, others) = spans_s.split_at(spans_s.len().min(MAX_NAMED_SPANS));
+    let mut phrases: Vec<String> = named.iter().map(describe).collect();
+    phrases.extend(others.last().map(|last| format!("again until {}", format_position(last.end))));
+
+    match phrases.split_last() {
+        Some((last, earlier @ [_, ..])) => format!("{}, and {last}", earlier.join(", ")),
+        _ => phrases.concat(),
+    }
 }
 
 /// Formats a duration for people, as in `12 s`, `5 min 3 s`, `2 h 10 min` or `365 days`.

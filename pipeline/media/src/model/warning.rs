@@ -12,9 +12,11 @@ use serde::{Deserialize, Serialize};
 pub enum WarningCode {
     /// The end of the source is missing.
     Truncated,
+    /// The result lacks a part of a track, or shows it with errors.
+    Incomplete,
     /// A damaged track made ffmpeg fail, so only the video and one audio track are kept.
     DamagedTrack,
-    /// Most of an audio track is left out, because its timestamps overlap.
+    /// A part of a track is left out, because its timestamps overlap.
     DamagedTimestamps,
     /// The source is a transport stream with several programs.
     ProgramsLeftOut,
@@ -28,6 +30,8 @@ pub enum WarningCode {
     SubtitleFileLost,
     /// The source has more audio or subtitle tracks than a job takes.
     TooManyTracks,
+    /// Chapters, titles, subtitles or channels exceed a limit, and are cut off.
+    LimitReached,
     /// The source does not say which speakers its audio channels are for.
     ChannelsGuessed,
     /// The colours are wrong, because the video has no layer without Dolby Vision.

@@ -28,7 +28,7 @@ use crate::package::subtitle_files::{FileTracks, Shown};
 use crate::package::telemetry::is_position_log;
 use crate::package::text::{self, SubtitleTrack};
 use crate::package::tracks::SegmentedTrack;
-use crate::package::warnings::{list_tracks, list_warnings};
+use crate::package::warnings::{check_cue_limits, list_tracks, list_warnings};
 
 /// The outputs of a job: the files that only need copying, and the inputs of the remaining ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -122,6 +122,9 @@ pub fn assemble(
     let file_tracks = place_files(source, renditions, subtitle_files, &mut assembly);
     for track in &file_tracks.tracks {
         subtitles.push(SubtitleTrack { label: track.name.to_label(), cues: track.cues.clone() });
+    }
+    for track in &subtitles {
+        assembly.warnings.extend(check_cue_limits(&track.cues, renditions));
     }
 
     let mut assembler =

@@ -148,6 +148,13 @@ impl<'a> Collector<'a> {
         for (track_index, track) in self.source.subtitles.iter().enumerate() {
             if let Some(stream) = chunk.input.stream(&track.stream) {
                 self.add_cues(track_index, stream.shift.seconds())?;
+                // Near the ends of a slice, the decoder has seen only some of a cue's commands.
+                if let Some(cues) =
+                    self.report.cues.get_mut(&track_index).filter(|_| track.is_cea608)
+                {
+                    let own_s = chunk.own_span_s(self.source);
+                    cues.retain(|cue| own_s.contains(&(cue.start_ms as f64 / 1000.0)));
+                }
             }
         }
         Ok((self.report, self.artifacts))

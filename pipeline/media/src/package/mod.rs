@@ -3,6 +3,7 @@
 //! After each encode, [`collect`] checks ffmpeg's files and cuts them into CMAF `segments`. The
 //! task stores these as *artifacts*, with a [`report`] that describes them, unless [`corrections`]
 //! asks for another encode. `copies` takes the samples of a copied track from the input instead.
+//! [`coverage`] compares the results with the source, by what [`decoding`] reads in ffmpeg's log.
 //!
 //! When all tasks are done, [`assemble`] joins their reports into `tracks`, and lays out each
 //! output [`mod@file`] with the help of `progressive`, [`hls`], `dash` and `text`. Before that,
@@ -21,7 +22,9 @@ mod charset;
 pub mod collect;
 mod copies;
 pub mod corrections;
+pub mod coverage;
 mod dash;
+pub mod decoding;
 mod embedded_subtitles;
 pub mod file;
 pub mod hls;

@@ -9,6 +9,7 @@ use crate::container::mp4::Sample;
 use crate::encode::loudness::Blocks;
 use crate::error::{BadVideo, bad};
 use crate::model::cue::Cue;
+use crate::model::flaw::Flaw;
 use crate::model::losses::Losses;
 use crate::model::source::Source;
 use crate::model::task::{Extent, RenditionId};
@@ -28,6 +29,9 @@ pub struct Report {
     /// These tracks have no `cues` yet, because their code page is guessed from all reports.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub undecoded_subtitles: BTreeMap<usize, UndecodedText>,
+    /// What the results lack of the source.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub flaws: Vec<Flaw>,
     /// What the task of a live chunk could not read or decode.
     pub losses: Losses,
     /// Whether the frames that the task has decoded carry CEA-608 captions.

@@ -12,9 +12,9 @@ use crate::model::source::{Chapter, Label};
 /// Two tasks can round the time of the same cue differently, by up to this much.
 const SAME_TIME_MS: i64 = 2;
 /// Longer text fits on no screen, and could overflow the 16-bit length of a `tx3g` sample.
-const MAX_CHARACTERS: usize = 4000;
+pub(super) const MAX_CHARACTERS: usize = 4000;
 /// More simultaneous cues than this fit on no screen.
-const MAX_ACTIVE_CUES: usize = 32;
+pub(super) const MAX_ACTIVE_CUES: usize = 32;
 
 /// Other formats borrow the tags of ASS. ffmpeg removes a block only if it begins with a tag,
 /// unlike `{=1\pos(0,0)}` or `{}`.

@@ -1,15 +1,22 @@
 //! Lists what the outputs of a job lack, what vp had to guess, and what has become of each track.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeSet, BinaryHeap};
 
 use crate::encode::loudness::Blocks;
+use crate::model::cue::Cue;
+use crate::model::flaw::{Flaw, FlawKind, merge_flaws};
 use crate::model::losses::Losses;
-use crate::model::renditions::Renditions;
+use crate::model::renditions::{Package, Renditions};
 use crate::model::source::{Source, Stream};
+use crate::model::time::{describe_spans, format_position};
 use crate::model::tracks::{SourceTrack, TrackUse};
 use crate::model::warning::{Warning, WarningCode};
 use crate::package::report::Report;
+use crate::package::text::{MAX_ACTIVE_CUES, MAX_CHARACTERS};
 
+/// A recording of a stream begins and ends anywhere, so this much at its ends may be incomplete.
+const RAGGED_END_S: f64 = 1.0;
 const CAPTIONS_LEFT_OUT: &str = "The closed captions (CEA-608) are left out. Only H.264 without a \
     transform keeps them, and only at its full frame rate.";
 
@@ -32,6 +39,7 @@ pub fn list_source_warnings(source: &Source, renditions: &Renditions) -> Vec<War
 /// Lists all warnings, given the reports of all tasks.
 pub fn list_warnings(source: &Source, renditions: &Renditions, reports: &[Report]) -> Vec<Warning> {
     let mut warnings = list_source_warnings(source, renditions);
+    warnings.extend(explain_flaws(source, renditions, reports));
     if reports.iter().any(|report| report.has_closed_captions) {
         warnings.extend(check_closed_captions(source, renditions));
     }
@@ -40,6 +48,115 @@ pub fn list_warnings(source: &Source, renditions: &Renditions, reports: &[Report
         warnings.push(Warning::new(WarningCode::LoudnessMissed, message));
     }
     warnings
+}
+
+/// Returns a warning for each way in which a track that the outputs use is incomplete.
+fn explain_flaws(source: &Source, renditions: &Renditions, reports: &[Report]) -> Vec<Warning> {
+    let used_indexes = list_used_streams(source, renditions);
+    let end_s = source.end_s();
+    let is_cut_off = source.warnings.iter().any(|warning| warning.code == WarningCode::Truncated);
+    let is_ragged_end = |Flaw { span_s, .. }: &Flaw| {
+        let is_stream = source.first_stream.is_some();
+        let is_at_start = span_s.end + source.skipped_s() <= RAGGED_END_S;
+        let reaches_end = source.trim.is_none_or(|trim| trim.duration_s.is_none());
+        let is_at_end = reaches_end && span_s.start >= end_s - RAGGED_END_S;
+        (is_stream && is_at_start) || ((is_stream || is_cut_off) && is_at_end)
+    };
+
+    let probed = source.flaws.iter().map(|flaw| flaw.shift(-source.skipped_s()));
+    let flaws = probed
+        .chain(reports.iter().flat_map(|report| report.flaws.iter().cloned()))
+        .filter(|flaw| used_indexes.contains(&flaw.stream))
+        .filter_map(|flaw| flaw.clip(&(0.0..end_s)));
+    let mut flaws = merge_flaws(flaws.collect());
+    flaws.retain(|flaw| !is_ragged_end(flaw));
+
+    // Errors at the edges of a loss, and the loss itself as the result shows it, say nothing new.
+    let losses: Vec<_> =
+        flaws.iter().filter(|flaw| flaw.kind == FlawKind::Missing).cloned().collect();
+    flaws.retain(|Flaw { stream, kind, span_s }| {
+        let covers = |loss: &Flaw| {
+            loss.stream == *stream
+                && loss.span_s.start - RAGGED_END_S <= span_s.start
+                && span_s.end <= loss.span_s.end + RAGGED_END_S
+        };
+        matches!(kind, FlawKind::Missing | FlawKind::Skipped) || !losses.iter().any(covers)
+    });
+
+    let groups =
+        flaws.chunk_by(|left, right| (left.stream, left.kind) == (right.stream, right.kind));
+    groups.filter_map(|group| explain_group(source, group)).collect()
+}
+
+/// Explains flaws that have one stream and one kind.
+fn explain_group(source: &Source, flaws: &[Flaw]) -> Option<Warning> {
+    let Flaw { stream, kind, .. } = flaws.first()?;
+    let track = name_track(source, *stream);
+    let times = describe_spans(&Vec::from_iter(flaws.iter().map(|flaw| flaw.span_s.clone())));
+
+    let message = match kind {
+        FlawKind::Missing => format!("The file is damaged, so the result lacks {track} {times}."),
+        FlawKind::Skipped => {
+            format!("The file is damaged, so the result skips more than 10 s {times}.")
+        }
+        FlawKind::Distorted => format!(
+            "The file is damaged, so the {track} has errors {times}. They can show until the next \
+             keyframe."
+        ),
+        FlawKind::Dropped => format!("The result lacks {track} {times}, although the file has it."),
+        FlawKind::Overlapping => {
+            let message = format!(
+                "The timestamps go back, so the file has {track} twice {times}, and the result \
+                 has only the first."
+            );
+            return Some(Warning::new(WarningCode::DamagedTimestamps, message));
+        }
+        FlawKind::Suspected => return None,
+    };
+    Some(Warning::new(WarningCode::Incomplete, message))
+}
+
+/// Names a track by its number in the list of all tracks, unless it is the only one of its type.
+fn name_track(source: &Source, index: usize) -> String {
+    let is_video = source.video_track.as_ref().is_some_and(|track| track.stream.index == index);
+    let is_audio = source.media_streams().any(|stream| stream.index == index);
+    match (is_audio, source.audio_tracks.len(), source.subtitles.len()) {
+        _ if is_video => "video".to_owned(),
+        (true, 1, _) => "audio".to_owned(),
+        (true, ..) => format!("audio of track {index}"),
+        (false, _, 1) => "subtitles".to_owned(),
+        (false, ..) => format!("subtitles of track {index}"),
+    }
+}
+
+/// Warns of what the limits of [`crate::package::text`] cut off. `cues` must be sorted.
+pub(super) fn check_cue_limits(cues: &[Cue], renditions: &Renditions) -> Vec<Warning> {
+    // The text was cut at the boundary of a character, which has up to four bytes.
+    let too_long = cues.iter().find(|cue| cue.text.len() + 4 > MAX_CHARACTERS);
+
+    let mut ends_ms = BinaryHeap::new();
+    let too_many = cues.iter().find(|cue| {
+        while ends_ms.peek().is_some_and(|Reverse(end_ms)| *end_ms <= cue.start_ms) {
+            ends_ms.pop();
+        }
+        ends_ms.push(Reverse(cue.end_ms));
+        ends_ms.len() > MAX_ACTIVE_CUES
+    });
+
+    let embeds = |package: &Package| matches!(package, Package::Mp4 { has_subtitles: true, .. });
+    let too_many =
+        too_many.filter(|_| renditions.packages.iter().any(|(_, package)| embeds(package)));
+
+    let limits = [
+        (too_long, format!("Subtitles are cut off after {MAX_CHARACTERS} bytes")),
+        (too_many, format!("An MP4 shows only {MAX_ACTIVE_CUES} subtitles at once")),
+    ];
+    let warn = |(cue, limit): (Option<&Cue>, String)| {
+        let time = format_position(cue?.start_ms as f64 / 1000.0);
+        let message = format!("{limit}. The first to exceed that is at {time}.");
+        Some(Warning::new(WarningCode::LimitReached, message))
+    };
+    limits.into_iter().filter_map(warn).collect()
 }
 
 /// Lists what the tasks of a broadcast have lost. Each report of `rows` stands for one segment.

@@ -6,7 +6,7 @@ use crate::container::Slice;
 use crate::model::aac::{self, PREROLL_S};
 use crate::model::function::{EntryPoint, Window};
 use crate::model::renditions::Renditions;
-use crate::model::source::{AudioTrack, Source, Stream, VideoTrack};
+use crate::model::source::{AudioTrack, Source, Stream, Subtitles, VideoTrack};
 use crate::model::task::{AudioChunk, Input, InputStream, LOUDNESS_PASSES, VideoChunk, Work};
 use crate::model::warning::WarningCode;
 use crate::plan::boundaries::{Opening, choose_video_starts, group_audio_segments};
@@ -18,6 +18,8 @@ use crate::probe::index::{END, Index};
 pub const SHORT_SOURCE_S: f64 = 15.0;
 /// An audio chunk reads this much extra at both ends, for the delays of decoder and encoder.
 const AUDIO_MARGIN_S: f64 = 3.0;
+/// A CEA-608 caption is sent before it appears, and is complete only when another replaces it.
+const CEA_608_MARGIN_S: f64 = 30.0;
 /// Audio that ends more than this after the duration of the source is not chunked, because the
 /// silence before it could take any number of chunks.
 const MAX_AUDIO_OVERHANG_S: f64 = 60.0;
@@ -207,7 +209,7 @@ impl Planner<'_> {
                 }
             }
             for track in subtitles {
-                let packets = self.select_subtitle_packets(&track.stream, &segments, is_last);
+                let packets = self.select_subtitle_packets(track, &segments, is_last);
                 if !packets.is_empty() {
                     selection.push((track.stream, packets));
                 }
@@ -255,7 +257,7 @@ impl Planner<'_> {
         segments: &Range<u64>,
     ) -> Range<usize> {
         let is_last = segments.end >= aac::count_segments(track.end_s);
-        let packets = self.select_with_margin(stream, segments, is_last);
+        let packets = self.select_with_margin(stream, segments, AUDIO_MARGIN_S, is_last);
 
         let preroll_start_s = (aac::nominal_start_s(segments.start) - PREROLL_S).max(0.0);
         let first_time = stream.time_base.ticks(preroll_start_s - AUDIO_MARGIN_S);
@@ -265,11 +267,19 @@ impl Planner<'_> {
 
     fn select_subtitle_packets(
         &self,
-        stream: &Stream,
+        track: &Subtitles,
         segments: &Range<u64>,
         is_last: bool,
     ) -> Range<usize> {
-        let mut packets = self.select_with_margin(stream, segments, is_last);
+        let stream = &track.stream;
+        let margin_s = if track.is_cea608 { CEA_608_MARGIN_S } else { AUDIO_MARGIN_S };
+        let mut packets = self.select_with_margin(stream, segments, margin_s, is_last);
+        if track.is_cea608 {
+            // The command that removes a caption may also lie beyond the margin or the trim.
+            let table = self.index.packet_table(stream);
+            let end = table.end.saturating_add(stream.time_base.ticks(margin_s));
+            packets.end = table.count_until(end).min(packets.end + 1).max(packets.end);
+        }
         // An estimated index lists clusters, and the previous one may reach into this chunk.
         if self.index.is_estimated {
             packets.start = packets.start.saturating_sub(1);
@@ -281,16 +291,17 @@ impl Planner<'_> {
         packets
     }
 
-    /// Selects the packets that start within [`AUDIO_MARGIN_S`] of `segments`. The last chunk gets
+    /// Selects the packets that start within `margin_s` of `segments`. The last chunk gets
     /// all remaining packets.
     fn select_with_margin(
         &self,
         stream: &Stream,
         segments: &Range<u64>,
+        margin_s: f64,
         is_last: bool,
     ) -> Range<usize> {
-        let start_s = aac::nominal_start_s(segments.start) - AUDIO_MARGIN_S;
-        let end_s = aac::nominal_start_s(segments.end) + AUDIO_MARGIN_S;
+        let start_s = aac::nominal_start_s(segments.start) - margin_s;
+        let end_s = aac::nominal_start_s(segments.end) + margin_s;
         let end_time = if is_last { END } else { stream.time_base.ticks(end_s) };
 
         let table = self.index.packet_table(stream);

@@ -44,7 +44,10 @@ impl Probe {
                 source.fitting = Some(copying::assess(&source, index, trial));
             }
             Err(reason) => {
-                source.apply_trim(&recipe.edits, &[])?;
+                // The duration is known only once the unchunked task has joined the sections.
+                if !source.has_sections {
+                    source.apply_trim(&recipe.edits, &[])?;
+                }
                 source.fitting = Some(Fitting::new(reason, trial));
             }
         }

@@ -40,7 +40,7 @@ const USUAL_LAYOUTS: [(&str, &[&str]); 5] = [
     ("7.1", &["FL", "FR", "FC", "LFE", "BL", "BR", "SL", "SR"]),
 ];
 /// The filter `pan` takes no more.
-const MAX_CHANNELS: usize = 64;
+pub const MAX_CHANNELS: usize = 64;
 
 /// One audio track of the outputs, with the streams that it is made of.
 pub struct AudioChoice<'a> {

@@ -1,16 +1,19 @@
 //! Builds the description of a source from its header and its packets.
 
-use super::channels::{AudioChoice, find_speaker};
-use super::ffprobe::{Header, Packets, StreamHeader};
+use super::channels::{AudioChoice, MAX_CHANNELS, find_speaker};
+use super::damage::find_flaws;
+use super::ffprobe::{Header, MAX_TAG_CHARACTERS, Packets, StreamHeader, Tags};
 use super::timeline::{FileTimeline, list_frames};
 use super::timing::measure_timing;
-use super::tracks::{Choice, choose_tracks, find_purpose};
+use super::tracks::{CEA_608, Choice, choose_tracks, find_purpose};
 use super::video::{check_dolby_vision, describe_video_track};
 use crate::error::{BadVideo, bad};
-use crate::model::source::{AudioTrack, Chapter, Label, Source, Subtitles, VideoTrack};
-use crate::model::time::{TimeBase, format_duration};
+use crate::model::source::{
+    AudioTrack, Chapter, Label, MAX_CHAPTERS, Source, Subtitles, VideoTrack,
+};
+use crate::model::time::{TimeBase, format_duration, format_position};
+use crate::model::warning::{Warning, WarningCode};
 
-const MAX_CHAPTERS: usize = 1000;
 /// ffmpeg writes no later time to ASS, whose hours have one digit.
 const MAX_ASS_TIME_S: f64 = 36_000.0;
 const FALLBACK_SAMPLE_RATE: u32 = 48_000;
@@ -47,6 +50,8 @@ pub fn describe(header: &Header, packets: &Packets) -> Result<Source, BadVideo> 
     let video_track = video.map(|stream| file.describe_video(stream, has_audio)).transpose()?;
     warnings.extend(video.and_then(check_dolby_vision));
 
+    warnings.extend(file.check_limits(&subtitles));
+
     let fits_ass = file.origin_s + file.timeline.duration_s() < MAX_ASS_TIME_S;
     let subtitles = subtitles
         .iter()
@@ -54,6 +59,7 @@ pub fn describe(header: &Header, packets: &Packets) -> Result<Source, BadVideo> 
             stream: stream.to_stream(),
             label: read_label(stream),
             is_ass: matches!(stream.codec_name.as_str(), "ass" | "ssa") && fits_ass,
+            is_cea608: stream.codec_name == CEA_608,
         })
         .collect();
 
@@ -68,6 +74,8 @@ pub fn describe(header: &Header, packets: &Packets) -> Result<Source, BadVideo> 
         duration_s: file.timeline.duration_s(),
         tracks,
         warnings,
+        flaws: find_flaws(&used, packets, file.origin_s),
+        has_sections: false,
         trim: None,
         fitting: None,
     })
@@ -181,6 +189,33 @@ impl ProbedFile<'_> {
             timing.longest_frame_s = timing.duration_s;
         }
         Ok(describe_video_track(stream, timing))
+    }
+
+    /// Warns of whatever the description leaves out to stay small.
+    fn check_limits(&self, subtitles: &[&StreamHeader]) -> Vec<Warning> {
+        let Header { streams, chapters, .. } = self.header;
+        let mut messages = Vec::new();
+        if let Some(first_left_out) = chapters.get(MAX_CHAPTERS) {
+            let start_s = first_left_out.start_time.parse::<f64>().unwrap_or(0.0) - self.origin_s;
+            messages.push(format!(
+                "Only the first {MAX_CHAPTERS} chapters are kept. Those from {} on are left out.",
+                format_position(start_s)
+            ));
+        }
+
+        let titled_streams = self.header.select_streams("audio").chain(subtitles.iter().copied());
+        let stream_tags = titled_streams.map(|stream| &stream.tags);
+        let mut all_tags = stream_tags.chain(chapters.iter().map(|chapter| &chapter.tags));
+        if all_tags.any(Tags::has_long_title) {
+            messages.push(format!(
+                "Titles of tracks and chapters are cut off after {MAX_TAG_CHARACTERS} characters."
+            ));
+        }
+
+        if streams.iter().any(|stream| stream.channels as usize > MAX_CHANNELS) {
+            messages.push(format!("Only the first {MAX_CHANNELS} channels of a track are kept."));
+        }
+        messages.into_iter().map(|text| Warning::new(WarningCode::LimitReached, text)).collect()
     }
 
     fn list_chapters(&self) -> Vec<Chapter> {

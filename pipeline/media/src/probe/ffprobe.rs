@@ -1,19 +1,20 @@
 //! Parses the output of ffprobe. The fields have ffprobe's names, and are empty or 0 if it does not
 //! print them. A video may have exploited ffprobe, so whatever gets into a plan is bounded here.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use num_rational::Rational64;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
+use super::wrap::PERIOD;
 use crate::container::{Aperture, Packet};
 use crate::error::{BadVideo, bad};
 use crate::model::language::normalize_language_tag;
 use crate::model::source::Stream;
 use crate::model::time::{MAX_TICKS, TimeBase, parse_ratio};
 
-const MAX_TAG_CHARACTERS: usize = 200;
+pub(super) const MAX_TAG_CHARACTERS: usize = 200;
 /// ffmpeg's names of formats, codecs and colours are far shorter.
 const MAX_NAME_BYTES: usize = 64;
 
@@ -60,6 +61,12 @@ impl Header {
             let is_own = |aperture: &&Aperture| aperture.stream_index == stream.index;
             stream.aperture = apertures.iter().find(is_own).copied();
         }
+    }
+
+    /// Returns ffmpeg's name for the codec of a stream.
+    pub fn find_codec(&self, stream_index: usize) -> Option<&str> {
+        let stream = self.streams.iter().find(|stream| stream.index == stream_index)?;
+        Some(&stream.codec_name)
     }
 
     pub(super) fn select_streams(&self, codec_type: &str) -> impl Iterator<Item = &StreamHeader> {
@@ -245,6 +252,14 @@ impl Tags {
         let line: String = line.trim().chars().take(MAX_TAG_CHARACTERS).collect();
         (!line.is_empty()).then_some(line)
     }
+
+    /// Returns whether [`Self::get`] shortens the title.
+    pub fn has_long_title(&self) -> bool {
+        let is_title =
+            |key: &str| ["title", "name"].iter().any(|name| key.eq_ignore_ascii_case(name));
+        let is_long = |value: &str| value.trim().chars().count() > MAX_TAG_CHARACTERS;
+        self.0.iter().any(|(key, value)| is_title(key) && is_long(value))
+    }
 }
 
 /// The packets of each stream, in decode order.
@@ -267,7 +282,20 @@ impl Packets {
             position: position.parse().ok(),
             is_keyframe: flags.starts_with('K'),
             is_hidden: flags.contains('D'),
+            is_corrupt: false,
         });
+    }
+
+    /// Marks the packets whose stream index and DTS the demuxer has logged as corrupt. ffprobe 5
+    /// prints no such flag, and the log has the timestamps from before they were unwrapped.
+    pub fn mark_corrupt(&mut self, logged: &BTreeSet<(usize, i64)>) {
+        for (index, packets) in &mut self.by_stream {
+            // The last packet is often cut off, and no later one could reveal a loss.
+            for packet in packets.iter_mut().rev().skip(1) {
+                let is_logged = |dts: i64| logged.contains(&(*index, dts.rem_euclid(PERIOD)));
+                packet.is_corrupt = packet.dts.is_some_and(is_logged);
+            }
+        }
     }
 
     pub(super) fn get(&self, stream_index: usize) -> &[Packet] {

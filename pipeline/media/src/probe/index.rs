@@ -87,6 +87,9 @@ impl Index {
         mut packets: Packets,
         source: &Source,
     ) -> Result<Self, MediaError> {
+        if source.has_sections {
+            return Err(BadVideo("it consists of several recordings".into()).into());
+        }
         let timeline = FileTimeline::new(header, &packets);
         if source.streams().any(|stream| timeline.has_discontinuity(stream.index)) {
             return Err(BadVideo("its timestamps jump".into()).into());

@@ -13,6 +13,7 @@
 mod channels;
 mod container_index;
 pub mod content;
+mod damage;
 mod describe;
 pub mod ffprobe;
 pub mod index;
@@ -29,5 +30,8 @@ mod video;
 mod wrap;
 
 pub use container_index::ContainerIndex;
+pub(crate) use damage::{GAP_FACTOR, list_overlaps};
 pub use describe::{describe, list_frame_times};
+pub(crate) use timeline::DiscontinuityCorrector;
+pub use tracks::check_late_tracks;
 pub use truncation::describe_truncation;

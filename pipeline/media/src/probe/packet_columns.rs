@@ -10,6 +10,7 @@ use crate::container::Packet;
 
 const KEYFRAME: u8 = 1;
 const HIDDEN: u8 = 2;
+const CORRUPT: u8 = 4;
 
 /// The packets of one stream. A step is the difference from the last value that is known.
 #[derive(Serialize, Deserialize)]
@@ -25,7 +26,9 @@ impl Columns {
     fn from_packets(packets: &[Packet]) -> Self {
         let positions = packets.iter().map(|packet| packet.position.map(u64::cast_signed));
         let to_flags = |packet: &Packet| {
-            u8::from(packet.is_keyframe) * KEYFRAME + u8::from(packet.is_hidden) * HIDDEN
+            u8::from(packet.is_keyframe) * KEYFRAME
+                + u8::from(packet.is_hidden) * HIDDEN
+                + u8::from(packet.is_corrupt) * CORRUPT
         };
         Self {
             pts_steps: to_steps(packets.iter().map(|packet| packet.pts)),
@@ -51,6 +54,7 @@ impl Columns {
                 position: positions.next()?.and_then(|position| position.try_into().ok()),
                 is_keyframe: flags & KEYFRAME != 0,
                 is_hidden: flags & HIDDEN != 0,
+                is_corrupt: flags & CORRUPT != 0,
             })
         };
         self.flags.into_iter().map_while(build_packet).collect()

@@ -128,14 +128,14 @@ pub fn list_frames(header: &Header, packets: &Packets, stream: Stream) -> Option
 
 /// Follows the DTS of one stream, and makes the packet after a jump continue without a gap.
 #[derive(Default)]
-struct DiscontinuityCorrector {
+pub struct DiscontinuityCorrector {
     offset_s: f64,
     previous: Option<Interval>,
 }
 
 impl DiscontinuityCorrector {
     /// Takes the next packet, and returns the offset to add to its timestamps.
-    fn advance(&mut self, dts_s: f64, duration_s: f64) -> f64 {
+    pub fn advance(&mut self, dts_s: f64, duration_s: f64) -> f64 {
         if let Some(previous) = self.previous {
             let expected_s = previous.start_s + previous.duration_s;
             let gap_s = dts_s + self.offset_s - expected_s;

@@ -9,8 +9,20 @@ use crate::model::source::AudioPurpose;
 use crate::model::tracks::{SourceTrack, TrackUse};
 use crate::model::warning::{Warning, WarningCode};
 
-const TEXT_SUBTITLE_CODECS: &[&str] =
-    &["ass", "ssa", "subrip", "srt", "webvtt", "mov_text", "text", "microdvd", "subviewer"];
+/// ffmpeg's name for closed captions in a track of their own, which MP4 calls `c608`.
+pub const CEA_608: &str = "eia_608";
+const TEXT_SUBTITLE_CODECS: &[&str] = &[
+    "ass",
+    "ssa",
+    "subrip",
+    "srt",
+    "webvtt",
+    "mov_text",
+    "text",
+    "microdvd",
+    "subviewer",
+    CEA_608,
+];
 /// These occur in the titles of such tracks in English, German and the Romance languages.
 const DESCRIPTION_STEMS: &[&str] = &["descri", "deskri"];
 const COMMENTARY_STEMS: &[&str] = &["comment", "komment", "coment"];
@@ -133,8 +145,21 @@ pub fn choose_tracks<'a>(header: &'a Header, packets: &Packets) -> Result<Choice
 
     choice.list_used_tracks();
     choice.tracks.sort_by_key(|track| track.index);
-    choice.tracks.truncate(MAX_LISTED_TRACKS);
+    if choice.tracks.len() > MAX_LISTED_TRACKS {
+        choice.tracks.truncate(MAX_LISTED_TRACKS);
+        let message = format!("The job lists only the file's first {MAX_LISTED_TRACKS} tracks.");
+        choice.warnings.push(Warning::new(WarningCode::LimitReached, message));
+    }
     Ok(choice)
+}
+
+/// Warns if a transport stream has video or audio with one of these PIDs that ffprobe has not met,
+/// because it looks only at the beginning and the end.
+pub fn check_late_tracks(header: &Header, media_ids: &[u32]) -> Option<Warning> {
+    let is_listed = |id: u32| header.streams.iter().any(|stream| stream.to_stream().id == Some(id));
+    let id = media_ids.iter().find(|id| !is_listed(**id))?;
+    let message = format!("A video or audio track that begins midway is left out (PID {id}).");
+    Some(Warning::new(WarningCode::Incomplete, message))
 }
 
 /// Like ffmpeg, this prefers the default track, and then the largest. A still image, such as the

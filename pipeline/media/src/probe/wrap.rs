@@ -5,7 +5,7 @@
 //! otherwise beyond 33 bits. Each slice is such a file, so its timestamps can differ from those of
 //! the source by whole periods.
 
-const PERIOD: i64 = 1 << 33;
+pub const PERIOD: i64 = 1 << 33;
 const LAST_MINUTE: i64 = 60 * 90_000;
 /// The timestamps of neighbouring packets differ by less than this, even among streams.
 const MAX_SKEW: i64 = 5 * 90_000;

@@ -7,6 +7,7 @@ use serde::Deserialize;
 use vp_jobs::keys;
 use vp_jobs::tasks::Progress;
 use vp_media::encode::command::Commands;
+use vp_media::encode::files::INPUT;
 use vp_media::encode::loudness::Gain;
 use vp_media::encode::passes::Pass;
 use vp_media::model::colours::RefusedMatrix;
@@ -17,6 +18,7 @@ use vp_media::model::task::{AudioChunk, LOUDNESS_PASSES, VideoChunk};
 use vp_media::model::time::to_f64;
 use vp_media::package::collect::{Artifact, Collected};
 use vp_media::package::corrections::{MAX_CORRECTIONS, lower_caps, save_closed_captions};
+use vp_media::package::coverage::Scope;
 use vp_media::package::hls;
 use vp_media::package::report::{BoundaryFrames, Report};
 use vp_media::plan::chunks::SHORT_SOURCE_S;
@@ -24,7 +26,9 @@ use vp_media::probe::list_frame_times;
 
 use super::alpha;
 use super::attempt::Attempt;
+use super::coverage;
 use super::function;
+use super::joining;
 use super::loudness::{self, Normalization};
 use crate::failure::Failure;
 use crate::probe::{self, Scan};
@@ -56,6 +60,8 @@ pub async fn encode_video_chunk(attempt: &Attempt<'_>, chunk: &VideoChunk) -> Re
 
     let collect = || attempt.collector(&commands).collect_video_chunk(track, chunk);
     let (report, artifacts) = correct(&commands, &exit, list_passes, run, collect).await?;
+    let report =
+        coverage::check(attempt, &commands, Scope::Video(chunk), INPUT, &exit, report).await?;
     let boundaries = report.boundaries.clone();
     if report.has_closed_captions
         && let Some(master) = hls::write_preview_master(source, &renditions, true)
@@ -102,28 +108,31 @@ pub async fn encode_audio_chunk(attempt: &Attempt<'_>, chunk: &AudioChunk) -> Re
     attempt.fetch_chunk(&chunk.input).await?;
 
     let arguments = |gains: &[Gain]| commands.encode_audio_chunk(chunk, gains);
-    let Normalization { loudness, .. } = if renditions.copies_audio() {
-        if attempt.tools.run_ffmpeg(arguments(&[])).await?.has_skipped_packets {
+    let (Normalization { loudness, .. }, exit) = if renditions.copies_audio() {
+        let exit = attempt.tools.run_ffmpeg(arguments(&[])).await?;
+        if exit.decoding.has_skipped_packets() {
             return Err(Failure::bad_video("The audio has damage that rules out a copy."));
         }
-        Normalization::default()
+        (Normalization::default(), exit)
     } else {
         loudness::encode_within_peak(attempt, &commands, Some(chunk), gains, arguments).await?
     };
 
     let (report, artifacts) = attempt.collector(&commands).collect_audio_chunk(chunk)?;
+    let report =
+        coverage::check(attempt, &commands, Scope::Audio(chunk), INPUT, &exit, report).await?;
     attempt.store_results(&Report { loudness, ..report }, &artifacts).await
 }
 
 /// Encodes the entire file with one ffmpeg. This is the last resort for a difficult file, so it
 /// starts over with fewer tracks if ffmpeg fails, or with a higher resolution if the frames grow.
 pub async fn encode_unchunked(attempt: &Attempt<'_>) -> Result<(Report, Vec<Artifact>), Failure> {
-    let file = attempt.fetch_upload().await?;
+    let mut file = attempt.fetch_upload().await?;
     attempt.fetch_watermark().await?;
     let mut unverified = find_short_source(attempt);
     let mut source = match &unverified {
         Some(source) => source.clone(),
-        None => probe_and_trim(attempt, &file).await?,
+        None => probe_and_trim(attempt, &mut file).await?,
     };
 
     let mut suspended_matrix = None;
@@ -141,13 +150,14 @@ pub async fn encode_unchunked(attempt: &Attempt<'_>) -> Result<(Report, Vec<Arti
             Err(failure) => return Err(failure),
         };
 
+        let input = file.clone();
         let list_passes =
-            |commands: &Commands<'_>| commands.list_unchunked_passes(&file, &normalization.gains);
+            |commands: &Commands<'_>| commands.list_unchunked_passes(&input, &normalization.gains);
         let run = async |passes| run_with_progress(attempt, &source, passes).await;
         let exit = run(list_passes(&commands)).await?;
         if let Some(planned) = unverified.take()
             && !is_as_planned(&commands, &exit)
-            && let probed = probe_and_trim(attempt, &file).await?
+            && let probed = probe_and_trim(attempt, &mut file).await?
             && probed != planned
         {
             source = probed;
@@ -166,6 +176,8 @@ pub async fn encode_unchunked(attempt: &Attempt<'_>) -> Result<(Report, Vec<Arti
 
         let collect = || attempt.collector(&commands).collect_unchunked();
         let (report, artifacts) = correct(&commands, &exit, list_passes, run, collect).await?;
+        let report =
+            coverage::check(attempt, &commands, Scope::Unchunked, &file, &exit, report).await?;
         return Ok((Report { loudness: normalization.loudness, ..report }, artifacts));
     }
 }
@@ -191,7 +203,8 @@ fn find_short_source(attempt: &Attempt<'_>) -> Option<Source> {
     let mut source = attempt.plan.spec.source.clone()?;
     let has_alpha = source.video_track.as_ref().is_some_and(|track| track.alpha.is_some());
     source.fitting = fit_without_copies(attempt);
-    (source.duration_s <= SHORT_SOURCE_S && source.trim.is_none() && !has_alpha).then_some(source)
+    let is_short = source.duration_s <= SHORT_SOURCE_S && !source.has_sections;
+    (is_short && source.trim.is_none() && !has_alpha).then_some(source)
 }
 
 /// Returns whether ffmpeg has found the frames that the index lists, and nothing to complain about.
@@ -210,9 +223,16 @@ fn fit_without_copies(attempt: &Attempt<'_>) -> Option<Fitting> {
     Some(fitting)
 }
 
-/// Probes the file again, because the plan may have no source, or one from a wrong index.
-async fn probe_and_trim(attempt: &Attempt<'_>, file: &str) -> Result<Source, Failure> {
-    let Scan { mut source, header, packets } = probe::scan(&attempt.tools, file).await?;
+/// Probes the file again, because the plan may have no source, or one from a wrong index. If it
+/// consists of several recordings, they are joined, and `file` becomes the name of the result.
+async fn probe_and_trim(attempt: &Attempt<'_>, file: &mut String) -> Result<Source, Failure> {
+    let mut scan = probe::scan(&attempt.tools, file).await?;
+    if scan.source.has_sections {
+        scan = Box::pin(joining::join_sections(&attempt.tools, file)).await?;
+        joining::JOINED.clone_into(file);
+    }
+
+    let Scan { mut source, header, packets } = scan;
     let edits = &attempt.plan.spec.recipe.edits;
     if edits.has_trim() {
         source.apply_trim(edits, &list_frame_times(&header, &packets, &source))?;

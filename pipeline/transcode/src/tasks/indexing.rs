@@ -110,6 +110,8 @@ async fn join_packets(attempt: &Attempt<'_>, task_names: &[&str]) -> Result<Scan
 
     let append = |json: &[u8]| {
         let part: Report = serde_json::from_slice(json)?;
+        joined.has_sections |= part.has_sections;
+        joined.media_ids.extend(&part.media_ids);
         Ok(joined.packets.append_part(&header, &part.parse_header()?, part.packets)?)
     };
     visit_reports(attempt, later_names, append).await?;

@@ -147,7 +147,7 @@ async fn encode(
 ) -> Result<Encoded, Failure> {
     let (exit, function_failure) = function::run_checked(attempt, pass).await?;
     let mut report = Report::default();
-    report.losses.add(Loss::DamagedSegments, exit.has_skipped_packets.into());
+    report.losses.add(Loss::DamagedSegments, exit.decoding.has_skipped_packets().into());
 
     let collector = attempt.collector(&commands.job);
     let collect = |index: &usize| collector.collect_live_video(commands.around.chunk, *index);

@@ -13,6 +13,7 @@ use vp_media::model::task::{AudioChunk, LOUDNESS_PASSES, Work};
 use super::attempt::Attempt;
 use crate::failure::Failure;
 use crate::task_list::name_gain_task;
+use crate::tools::Exit;
 
 /// The loudness of each audio track with each trial gain, indexed in this order.
 type Measurement = Vec<Vec<Blocks>>;
@@ -96,20 +97,20 @@ pub async fn measure_unchunked(
     }
 
     let arguments = |gains: &[Gain]| commands.encode_unchunked_audio(file, gains);
-    encode_within_peak(attempt, commands, None, gains, arguments).await
+    Ok(encode_within_peak(attempt, commands, None, gains, arguments).await?.0)
 }
 
 /// Encodes audio, and repeats that with lower limiter ceilings while a true peak is too high.
-/// Without gains it encodes once, and measures nothing.
+/// Without gains it encodes once, and measures nothing. The exit is that of the last encode.
 pub async fn encode_within_peak(
     attempt: &Attempt<'_>,
     commands: &Commands<'_>,
     chunk: Option<&AudioChunk>,
     mut gains: Vec<Gain>,
     build_arguments: impl Fn(&[Gain]) -> Vec<String>,
-) -> Result<Normalization, Failure> {
+) -> Result<(Normalization, Exit), Failure> {
     loop {
-        attempt.tools.run_ffmpeg(build_arguments(&gains)).await?;
+        let exit = attempt.tools.run_ffmpeg(build_arguments(&gains)).await?;
 
         let mut loudness = Vec::new();
         let mut must_repeat = false;
@@ -127,7 +128,7 @@ pub async fn encode_within_peak(
         }
 
         if !must_repeat {
-            return Ok(Normalization { gains, loudness });
+            return Ok((Normalization { gains, loudness }, exit));
         }
     }
 }

@@ -3,10 +3,12 @@
 mod alpha;
 mod attempt;
 mod captions;
+mod coverage;
 mod delivery;
 mod encode;
 mod function;
 mod indexing;
+mod joining;
 mod layout;
 mod live;
 mod live_input;

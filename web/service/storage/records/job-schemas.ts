@@ -472,6 +472,7 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
   "WarningCode": {
     "oneOf": [
       {"const": "truncated", "type": "string"},
+      {"const": "incomplete", "type": "string"},
       {"const": "damaged_track", "type": "string"},
       {"const": "damaged_timestamps", "type": "string"},
       {"const": "programs_left_out", "type": "string"},
@@ -480,6 +481,7 @@ export const DEFINITIONS: Record<string, z.core.JSONSchema.JSONSchema> = {
       {"const": "subtitles_left_out", "type": "string"},
       {"const": "subtitle_file_lost", "type": "string"},
       {"const": "too_many_tracks", "type": "string"},
+      {"const": "limit_reached", "type": "string"},
       {"const": "channels_guessed", "type": "string"},
       {"const": "dolby_vision", "type": "string"},
       {"const": "alpha_ignored", "type": "string"},

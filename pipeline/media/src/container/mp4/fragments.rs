@@ -13,7 +13,7 @@ use crate::container::bytes::{ReadAt, read_up_to};
 use crate::error::MediaError;
 
 /// These bytes follow the size of a `moof` box, whose first child is always the same.
-const FRAGMENT_SIGNATURE: &[u8] = b"moof\0\0\0\x10mfhd";
+pub(super) const FRAGMENT_SIGNATURE: &[u8] = b"moof\0\0\0\x10mfhd";
 const BOX_SIZE_BYTES: usize = 4;
 const MAX_SEARCHED_BYTES: u64 = 64 << 20;
 const MAX_EXCERPTS_BYTES: usize = 32 << 20;

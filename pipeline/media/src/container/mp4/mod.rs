@@ -17,6 +17,7 @@ mod fragments;
 mod read;
 mod sample;
 mod sample_table;
+mod sections;
 mod slice;
 mod subtitles;
 mod track;
@@ -33,5 +34,6 @@ pub(crate) use description::{
 pub use fragments::{Prefetched, copy_excerpts, is_fragmented};
 pub use read::{Movie, begins_as_mp4, find_incomplete_fragment};
 pub use sample::Sample;
+pub(super) use sections::find_sections;
 pub use subtitles::FinishedMp4;
 pub use track::Track;

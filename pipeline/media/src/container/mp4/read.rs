@@ -16,6 +16,8 @@ const MAX_SAMPLES: usize = 16_000_000;
 const MAX_INDEX_BYTES: u64 = 256 << 20;
 const MAX_TRACKS: usize = 1000;
 pub(super) const MAX_BOX_HEADER_BYTES: u64 = 16;
+/// Up to this many bytes after the last fragment may be anything, such as a camera's notes.
+const MAX_TRAILER_BYTES: u64 = 64 << 10;
 
 /// The index of an MP4 file, whether fragmented or not.
 #[derive(Clone)]
@@ -37,8 +39,22 @@ impl Movie {
 
         let mut builder: Option<MovieBuilder> = None;
         let mut position = 0;
-        while let Some(BoxLocation { kind, content }) = locate_box(file, position)? {
+        // ffmpeg would ignore whatever follows a damaged fragment.
+        let mut intact_end = 0;
+        while let Some(location) = locate_box(file, position)? {
+            if intact_end == position && location.is_plausible(file_size) {
+                intact_end = location.content.end;
+            }
+            let BoxLocation { kind, content } = location;
             match (&kind, &mut builder) {
+                (b"ftyp", Some(builder)) if !builder.is_fragmented() => {
+                    return Err(reject_index("another file follows"));
+                }
+                (b"moov", Some(builder)) if builder.is_fragmented() => {
+                    if !has_same_tracks(&builder.movie.moov, &read_index_box(file, &content)?) {
+                        return Err(reject_index("its tracks change"));
+                    }
+                }
                 (b"moov", None) => {
                     let moov = read_index_box(file, &content)?;
                     builder = Some(MovieBuilder::from_moov(moov, max_samples)?);
@@ -53,7 +69,11 @@ impl Movie {
             position = content.end;
         }
 
-        let movie = builder.ok_or_else(|| reject_index("there is none"))?.movie;
+        let builder = builder.ok_or_else(|| reject_index("there is none"))?;
+        if builder.is_fragmented() && file_size - intact_end > MAX_TRAILER_BYTES {
+            return Err(reject_index("a fragment is damaged"));
+        }
+        let movie = builder.movie;
         for sample in movie.tracks.iter().flat_map(|track| &track.samples) {
             check_inside_file(sample.position.saturating_add(sample.size.into()), file_size)?;
         }
@@ -118,6 +138,26 @@ pub(super) struct BoxLocation {
     pub content: Range<u64>,
 }
 
+impl BoxLocation {
+    /// Returns false if media data was mistaken for a box, or if the box is incomplete.
+    pub fn is_plausible(&self, file_size: u64) -> bool {
+        let has_name = self.kind.iter().all(|byte| byte.is_ascii_graphic() || *byte == b' ');
+        has_name && self.content.end <= file_size
+    }
+}
+
+/// Returns whether the fragments for one `moov` box can be read with the other.
+pub(super) fn has_same_tracks(moov: &[u8], other: &[u8]) -> bool {
+    let describe = |moov: &[u8]| {
+        let builder = MovieBuilder::from_moov(moov.to_vec(), moov.len()).ok()?;
+        let tracks = builder.movie.tracks.into_iter();
+        let formats = tracks.map(|track| (track.id, track.time_base, track.description));
+        Some((Vec::from_iter(formats), builder.fragment_defaults))
+    };
+    let is_equivalent = || describe(moov).is_some_and(|tracks| Some(tracks) == describe(other));
+    moov == other || (moov.len() == other.len() && is_equivalent())
+}
+
 pub(super) fn locate_box(
     file: &mut dyn ReadAt,
     position: u64,
@@ -134,7 +174,10 @@ pub(super) fn locate_box(
     Ok(Some(BoxLocation { kind: header.kind.into(), content: start..end }))
 }
 
-fn read_index_box(file: &mut dyn ReadAt, content: &Range<u64>) -> Result<Vec<u8>, MediaError> {
+pub(super) fn read_index_box(
+    file: &mut dyn ReadAt,
+    content: &Range<u64>,
+) -> Result<Vec<u8>, MediaError> {
     check_inside_file(content.end, file.size())?;
     if content.end - content.start > MAX_INDEX_BYTES {
         return Err(reject_index("it is too large"));
@@ -179,6 +222,10 @@ impl MovieBuilder {
             tracks.push(track);
         }
         Ok(Self { movie: Movie { moov, tracks }, fragment_defaults, sample_budget })
+    }
+
+    fn is_fragmented(&self) -> bool {
+        !self.fragment_defaults.is_empty()
     }
 
     /// Appends the samples of a fragment to their tracks (ISO 14496-12, 8.8.7).

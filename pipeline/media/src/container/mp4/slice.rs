@@ -11,6 +11,7 @@ use super::sample_table::SampleTable;
 use super::track::Track;
 use super::write::encode_file_header;
 use crate::container::bytes::Slice;
+use crate::model::source::MAX_CHAPTERS;
 
 /// Downloading a gap of up to this size between two samples is faster than a second request.
 const TASK_GAP_BYTES: u64 = 4 << 20;
@@ -19,7 +20,6 @@ const PROBE_GAP_BYTES: u64 = 64 << 10;
 const PROBE_SAMPLES: usize = 64;
 /// This is ffmpeg's default `probesize`.
 const PROBE_BYTES: u64 = 5_000_000;
-const MAX_CHAPTERS: usize = 1000;
 
 /// Decides which children of `moov` and `trak` are copied into a slice.
 pub(super) type BoxFilter = fn(&FourCc) -> bool;
@@ -50,7 +50,8 @@ impl Movie {
         let mut selections = Vec::new();
         for track in &self.tracks {
             let count = if chapter_track_ids.contains(&track.id) {
-                MAX_CHAPTERS
+                // One more reveals that the limit is exceeded.
+                MAX_CHAPTERS + 1
             } else if track.is_text() {
                 1
             } else {

@@ -43,7 +43,8 @@ impl Track {
         max_samples: usize,
     ) -> Result<Option<Self>, MediaError> {
         let mdia = find(trak, &[b"mdia"]).unwrap_or_default();
-        let Some(handler @ (b"vide" | b"soun" | b"sbtl" | b"text")) = find_handler(mdia) else {
+        let Some(handler @ (b"vide" | b"soun" | b"sbtl" | b"text" | b"clcp")) = find_handler(mdia)
+        else {
             return Ok(None);
         };
 
@@ -73,7 +74,7 @@ impl Track {
     }
 
     pub(super) fn is_text(&self) -> bool {
-        self.has_handler(b"sbtl") || self.has_handler(b"text")
+        self.has_handler(b"sbtl") || self.has_handler(b"text") || self.has_handler(b"clcp")
     }
 
     /// Returns the samples as ffmpeg would demux them, with the edit list applied.
@@ -88,6 +89,7 @@ impl Track {
                 position: Some(sample.position),
                 is_keyframe: sample.is_keyframe,
                 is_hidden: !self.is_presented(sample),
+                is_corrupt: false,
             })
             .collect()
     }

@@ -121,7 +121,7 @@ pub fn downmix(track: &AudioTrack) -> String {
 }
 
 /// Mixes named channels. It does so in floating point, because integers would clip.
-fn pan_to_stereo(channels: &[(String, Pan)]) -> String {
+pub fn pan_to_stereo(channels: &[(String, Pan)]) -> String {
     let mut left = String::new();
     let mut right = String::new();
     for (name, pan) in channels {
