@@ -5,6 +5,11 @@ use serde::{Deserialize, Serialize};
 
 pub use vp_media::live::RECIPE;
 
+/// A media playlist has so many segments. A player that pauses for longer jumps to the live edge.
+pub const WINDOW_SEGMENTS: usize = 30;
+/// A broadcast is registered at most this long after its first frame.
+pub const MAX_REGISTRATION_DELAY_MS: u64 = 600_000;
+
 /// A rendition that is encoded only for live viewers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Variant {

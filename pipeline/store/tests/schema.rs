@@ -9,7 +9,7 @@ use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 use vp_jobs::archive::{ArchivePart, Retention};
 use vp_jobs::input::Reference;
-use vp_jobs::live::Live;
+use vp_jobs::live::{Live, MAX_REGISTRATION_DELAY_MS, WINDOW_SEGMENTS};
 use vp_jobs::records::{self, CancelRequest, Closed, JobResult, Manifest, Submitted};
 use vp_jobs::segment::{MAX_SEGMENT_RECORD_BYTES, Segment};
 use vp_jobs::tasks::{Outcome, Progress, RETRY_LIMITS, Request, Task, Tasks};
@@ -102,6 +102,8 @@ fn list_web_constants() -> Vec<(&'static str, Value)> {
         ("MAX_EXPORT_HOURS", json!(vp_store::archive::MAX_EXPORT_HOURS)),
         ("LIVE_PREFIX", json!(LIVE_PREFIX)),
         ("MAX_SEGMENT_RECORD_BYTES", json!(MAX_SEGMENT_RECORD_BYTES)),
+        ("MAX_REGISTRATION_DELAY_MS", json!(MAX_REGISTRATION_DELAY_MS)),
+        ("WINDOW_SEGMENTS", json!(WINDOW_SEGMENTS)),
     ]
 }
 
@@ -276,8 +278,10 @@ fn generate_python_segment_records() -> String {
     let imports = "from typing import NotRequired, TypedDict, final\n\n\
         from .records import ArchivePosition, Task";
     let definitions = collect_further_definitions::<SegmentRecords, DriverRecords>();
-    let code = generate_python_types(imports, definitions);
-    format!("{code}\nMAX_SEGMENT_RECORD_BYTES = {MAX_SEGMENT_RECORD_BYTES}\n")
+    let mut code = generate_python_types(imports, definitions);
+    code += &format!("\nMAX_SEGMENT_RECORD_BYTES = {MAX_SEGMENT_RECORD_BYTES}\n");
+    code += &format!("WINDOW_SEGMENTS = {WINDOW_SEGMENTS}\n");
+    code
 }
 
 fn generate_typescript_types(definitions: &Map<String, Value>) -> String {

@@ -15,7 +15,13 @@ import { isStreamId, refuseUnknownStream } from "../live/streams.ts";
 import type { Streams } from "../live/streams.ts";
 import type { Job, RowsPage } from "../model/schema.ts";
 import type { Marker } from "../storage/markers.ts";
-import { keys, LAST_UNIX_MS, LIVE_RECIPE, MAX_EXPORT_HOURS } from "../storage/records.ts";
+import {
+  keys,
+  LAST_UNIX_MS,
+  LIVE_RECIPE,
+  MAX_EXPORT_HOURS,
+  MAX_REGISTRATION_DELAY_MS,
+} from "../storage/records.ts";
 import type { CatalogEntry, Interval } from "../storage/records.ts";
 import type { Origin } from "../storage/s3.ts";
 import { getContentType, LIVE_GRACE_MS } from "./job-files.ts";
@@ -27,8 +33,6 @@ const HOUR_MS = 3600 * 1000;
 const MAX_PLAYLIST_HOURS = 1;
 /** All viewers and followers of a stream share one look for a new broadcast within this time. */
 const BROADCASTS_MAX_AGE_MS = 2000;
-/** A broadcast is registered at most this long after its first frame. */
-const MAX_REGISTRATION_DELAY_MS = 600_000;
 
 const NOTHING_SENT = "The publisher sent no video then.";
 const NO_BROADCAST = "Nothing was sent then, or that broadcast has expired or was deleted.";

@@ -2,11 +2,11 @@
 // tests/playlists.test.ts checks them against RFC 8216. The names of the disposable renditions'
 // files must match those of pipeline/media/src/package.
 
-import { keys, LIVE_MASTER_PLAYLIST, LIVE_PREFIX } from "../storage/records.ts";
+import { keys, LIVE_MASTER_PLAYLIST, LIVE_PREFIX, WINDOW_SEGMENTS } from "../storage/records.ts";
 import type { ArchivedSegment, Interval } from "../storage/records.ts";
 import { formatNumber } from "./archive.ts";
 import type { LocatedPart, TrackKind } from "./archive.ts";
-import { MAX_SEGMENTS_BEHIND, WINDOW_SEGMENTS } from "./window.ts";
+import { MAX_SEGMENTS_BEHIND } from "./window.ts";
 import type { Window, WindowEntry } from "./window.ts";
 
 export const ARCHIVE_MASTER_PLAYLIST = "archive.m3u8";

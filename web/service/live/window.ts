@@ -2,13 +2,12 @@
 
 import { ReadCache } from "../common/read-cache.ts";
 import { schemas } from "../storage/record-store.ts";
-import { keys, MAX_SEGMENT_RECORD_BYTES } from "../storage/records.ts";
+import { keys, MAX_SEGMENT_RECORD_BYTES, WINDOW_SEGMENTS } from "../storage/records.ts";
 import type { JobResult, Live, PlannedBroadcast, Segment } from "../storage/records.ts";
 import type { Store } from "../storage/s3.ts";
 import { formatNumber, isCodecName, searchEnd } from "./archive.ts";
 import type { TrackKind } from "./archive.ts";
 
-export const WINDOW_SEGMENTS = 30;
 /** The disposable renditions are given up if they are further behind what was sent. */
 export const MAX_SEGMENTS_BEHIND = 5;
 /** All viewers share a read for this long while a segment is due, and otherwise for longer. */

@@ -32,6 +32,8 @@ export const LIVE_RECIPE = "live stream";
 export const MAX_EXPORT_HOURS = 12;
 export const LIVE_PREFIX = "live";
 export const MAX_SEGMENT_RECORD_BYTES = 8192;
+export const MAX_REGISTRATION_DELAY_MS = 600000;
+export const WINDOW_SEGMENTS = 30;
 
 // Where each series ends. Live ingest can have written further parts of the video.
 export interface ArchiveEnds {

@@ -21,7 +21,7 @@ from vpdriver.storage.records import (
     Task,
     TaskState,
 )
-from vpdriver.storage.segment_records import Segment
+from vpdriver.storage.segment_records import WINDOW_SEGMENTS, Segment
 
 from . import stalls
 from .archiver import MAX_REPAIR_ROUNDS, Archiver
@@ -31,7 +31,7 @@ from .lookahead import Lookahead
 from .rows import LiveRows
 from .shedding import Shedding
 from .stalls import Stall
-from .window import USUAL_SEGMENT_S, WINDOW_SEGMENTS, Arrival, Window, has_ended
+from .window import USUAL_SEGMENT_S, Arrival, Window, has_ended
 
 # Above this delay the tasks skip to the newest segment.
 MAX_DELAY_S = 30.0

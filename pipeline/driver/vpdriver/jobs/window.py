@@ -5,10 +5,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from vpdriver.storage.records import Live, WindowSegment
-from vpdriver.storage.segment_records import Segment
+from vpdriver.storage.segment_records import WINDOW_SEGMENTS, Segment
 
-# A media playlist is a sliding window. A player that has paused for longer jumps to the live edge.
-WINDOW_SEGMENTS = 30
 USUAL_SEGMENT_S = 2.0
 # All segments of a long GOP arrive within this time.
 BURST_S = 1.5

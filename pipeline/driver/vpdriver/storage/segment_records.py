@@ -108,3 +108,4 @@ class SegmentTrack(TypedDict):
 
 
 MAX_SEGMENT_RECORD_BYTES = 8192
+WINDOW_SEGMENTS = 30

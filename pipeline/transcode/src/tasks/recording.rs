@@ -6,6 +6,7 @@ use std::ops::Range;
 
 use vp_jobs::archive::Series;
 use vp_jobs::input::Upload;
+use vp_jobs::live::MAX_REGISTRATION_DELAY_MS;
 use vp_jobs::plan::{PlannedExport, PlannedUpload};
 use vp_jobs::tasks::Tasks;
 use vp_jobs::{JobId, Recipe, keys};
@@ -31,8 +32,6 @@ use crate::excerpt::{Excerpt, Lack};
 use crate::failure::Failure;
 use crate::task_list::{list_indexing_stages, list_tasks};
 
-/// A broadcast is registered at most this long after its first frame.
-const MAX_REGISTRATION_DELAY_MS: u64 = 600_000;
 /// An export that begins later than this says so.
 const MAX_LATE_START_MS: u64 = 60_000;
 const ALL_TIME: Range<u64> = 0..u64::MAX;
