@@ -109,6 +109,8 @@ const axe = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.mi
 
 /** What the accessibility checker axe finds wrong with the page as it is now. */
 export async function findAccessibilityViolations(page: Page): Promise<string[]> {
+  // An element that is fading in has too little contrast.
+  await page.emulateMedia({ reducedMotion: "reduce" });
   // `evaluate` is not subject to the page's Content Security Policy.
   if (!(await page.evaluate(() => "axe" in globalThis))) await page.evaluate(axe);
   return page.evaluate(async () => {
