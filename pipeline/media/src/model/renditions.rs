@@ -267,6 +267,12 @@ impl Renditions {
         })
     }
 
+    /// Whether subtitles become tracks of an MP4.
+    pub fn embeds_subtitles(&self) -> bool {
+        let mut packages = self.packages.iter().map(|(_, package)| package);
+        packages.any(|package| matches!(package, Package::Mp4 { has_subtitles: true, .. }))
+    }
+
     /// Returns the indexes of the video and audio renditions that play while the job still runs.
     pub fn preview(&self) -> Option<(usize, &[usize])> {
         self.packages.iter().find_map(|(_, package)| match package {

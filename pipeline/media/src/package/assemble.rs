@@ -119,12 +119,12 @@ pub fn assemble(
         ..Assembly::default()
     };
     let mut subtitles = merge_subtitles(source, reports, &mut assembly);
+    for track in &subtitles {
+        assembly.warnings.extend(check_cue_limits(&track.cues, renditions.embeds_subtitles()));
+    }
     let file_tracks = place_files(source, renditions, subtitle_files, &mut assembly);
     for track in &file_tracks.tracks {
         subtitles.push(SubtitleTrack { label: track.name.to_label(), cues: track.cues.clone() });
-    }
-    for track in &subtitles {
-        assembly.warnings.extend(check_cue_limits(&track.cues, renditions));
     }
 
     let mut assembler =
@@ -175,6 +175,7 @@ fn place_files(
         skipped_s: source.skipped_s(),
         duration_s: source.end_s(),
         is_trimmed: source.trim.is_some(),
+        has_mp4: renditions.embeds_subtitles(),
     };
     let mut placed = files.place(renditions.has_subtitles().then_some(shown));
     placed.list_in(&mut assembly.tracks);

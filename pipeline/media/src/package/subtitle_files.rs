@@ -14,6 +14,7 @@ use crate::package::file::File;
 use crate::package::subrip::parse_subrip;
 use crate::package::telemetry::is_position_log;
 use crate::package::text::{merge_cues, to_ms, write_webvtt};
+use crate::package::warnings::check_cue_limits;
 
 /// The subtitle files of a job, once planning has read them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,6 +38,8 @@ pub struct Shown {
     pub skipped_s: f64,
     pub duration_s: f64,
     pub is_trimmed: bool,
+    /// Whether the tracks go into an MP4, which limits how many cues show at once.
+    pub has_mp4: bool,
 }
 
 impl FileTracks {
@@ -102,7 +105,7 @@ impl FileTracks {
     pub fn place(&self, shown: Option<Shown>) -> Self {
         let mut placed = Self { tracks: Vec::new(), warnings: self.warnings.clone(), ..*self };
         for mut track in self.tracks.clone() {
-            let Some(Shown { skipped_s, duration_s, is_trimmed }) = shown else {
+            let Some(Shown { skipped_s, duration_s, is_trimmed, has_mp4 }) = shown else {
                 placed.leave_out(&track.file_name, "the recipe has no output with subtitles");
                 continue;
             };
@@ -121,6 +124,7 @@ impl FileTracks {
             }
 
             track.cues = merge_cues(track.cues, end_ms);
+            placed.warnings.extend(check_cue_limits(&track.cues, has_mp4));
             if !track.cues.is_empty() {
                 placed.tracks.push(track);
             } else if is_trimmed {
@@ -245,7 +249,7 @@ mod tests {
         let file = "00:01.000 --> 00:02.000\na\n\n00:08.000 --> 00:09.000\nb";
         let tracks = read(&[("a.srt", file.as_bytes())]);
         let place = |skipped_s, is_trimmed| {
-            tracks.place(Some(Shown { skipped_s, duration_s: 5.0, is_trimmed }))
+            tracks.place(Some(Shown { skipped_s, duration_s: 5.0, is_trimmed, has_mp4: true }))
         };
 
         let trimmed = place(1.5, true);
@@ -254,5 +258,12 @@ mod tests {
         assert!(list_messages(&place(0.0, false))[0].starts_with("a.srt loses 1 of 2 cues, as"));
         assert!(list_messages(&place(20.0, true))[0].ends_with("outside the trim."));
         assert!(list_messages(&tracks.place(None))[0].ends_with("no output with subtitles."));
+    }
+
+    #[test]
+    fn a_cue_that_is_cut_off_is_a_warning() {
+        let tracks = read(&[("a.srt", write_srt(&"a".repeat(5000)).as_bytes())]);
+        let shown = Shown { skipped_s: 0.0, duration_s: 5.0, is_trimmed: false, has_mp4: false };
+        assert_eq!(tracks.place(Some(shown)).warnings[0].code, WarningCode::LimitReached);
     }
 }

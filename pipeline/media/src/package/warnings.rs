@@ -7,7 +7,7 @@ use crate::encode::loudness::Blocks;
 use crate::model::cue::Cue;
 use crate::model::flaw::{Flaw, FlawKind, merge_flaws};
 use crate::model::losses::Losses;
-use crate::model::renditions::{Package, Renditions};
+use crate::model::renditions::Renditions;
 use crate::model::source::{Source, Stream};
 use crate::model::time::{describe_spans, format_position};
 use crate::model::tracks::{SourceTrack, TrackUse};
@@ -130,7 +130,7 @@ fn name_track(source: &Source, index: usize) -> String {
 }
 
 /// Warns of what the limits of [`crate::package::text`] cut off. `cues` must be sorted.
-pub(super) fn check_cue_limits(cues: &[Cue], renditions: &Renditions) -> Vec<Warning> {
+pub(super) fn check_cue_limits(cues: &[Cue], has_mp4: bool) -> Vec<Warning> {
     // The text was cut at the boundary of a character, which has up to four bytes.
     let too_long = cues.iter().find(|cue| cue.text.len() + 4 > MAX_CHARACTERS);
 
@@ -142,10 +142,7 @@ pub(super) fn check_cue_limits(cues: &[Cue], renditions: &Renditions) -> Vec<War
         ends_ms.push(Reverse(cue.end_ms));
         ends_ms.len() > MAX_ACTIVE_CUES
     });
-
-    let embeds = |package: &Package| matches!(package, Package::Mp4 { has_subtitles: true, .. });
-    let too_many =
-        too_many.filter(|_| renditions.packages.iter().any(|(_, package)| embeds(package)));
+    let too_many = too_many.filter(|_| has_mp4);
 
     let limits = [
         (too_long, format!("Subtitles are cut off after {MAX_CHARACTERS} bytes")),

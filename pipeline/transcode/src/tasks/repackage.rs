@@ -33,9 +33,10 @@ pub async fn read_result(attempt: &Attempt<'_>, earlier: &JobId) -> Result<JobRe
 pub async fn lay_out(attempt: &Attempt<'_>, earlier: &JobResult) -> Result<Layout, Failure> {
     let tracks = attempt.read_file_tracks().await?;
     let edits = &attempt.plan.spec.recipe.edits;
+    let has_mp4 = attempt.plan.outputs.iter().any(|planned| planned.kind == "transcode");
     let place = |duration_s| {
         let skipped_s = edits.start_s.unwrap_or(0.0);
-        tracks.place(Some(Shown { skipped_s, duration_s, is_trimmed: edits.has_trim() }))
+        tracks.place(Some(Shown { skipped_s, duration_s, is_trimmed: edits.has_trim(), has_mp4 }))
     };
 
     let mut files = Vec::new();

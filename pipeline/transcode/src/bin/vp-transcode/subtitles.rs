@@ -25,16 +25,19 @@ pub fn run(arguments: &SubtitlesArguments, as_json: bool) -> Result<String, Erro
     loaded.notes.iter().for_each(|note| print::write_stderr(note));
     let tracks = FileTracks { has_copies: true, ..FileTracks::read(&loaded.bundle, "") };
 
+    let outputs = find_outputs(&arguments.output)?;
+    let has_mp4 = outputs.iter().any(|output| !has_extension(output, "m3u8"));
+
     let mut written = Vec::new();
     let mut warnings = Vec::new();
     let mut place = |duration_s| {
         let skipped_s = arguments.start.unwrap_or(0.0);
-        let placed =
-            tracks.place(Some(Shown { skipped_s, duration_s, is_trimmed: skipped_s > 0.0 }));
+        let shown = Shown { skipped_s, duration_s, is_trimmed: skipped_s > 0.0, has_mp4 };
+        let placed = tracks.place(Some(shown));
         warnings.clone_from(&placed.warnings);
         placed
     };
-    for output in find_outputs(&arguments.output)? {
+    for output in outputs {
         written.extend(if has_extension(&output, "m3u8") {
             rewrite_hls(&output, &mut place)?
         } else {
