@@ -345,7 +345,7 @@ mod tests {
             ("fencing: gentle\nresources: {memory_mib: 1}\n", "gentle"),
             (
                 "fencing: quorum\nmembership: etcd\nresources: {memory_mib: 1}\n",
-                "expected one of `none`, `zookeeper`, `kafka`",
+                "allowed: none, zookeeper, kafka",
             ),
             ("fencing: quorum\n", "resources"),
             (

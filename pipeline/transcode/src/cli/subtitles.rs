@@ -12,8 +12,7 @@ use vp_media::package::subtitle_files::FileTracks;
 #[derive(Clone, Debug, Default, Args)]
 #[command(next_help_heading = "Subtitles")]
 pub struct SubtitleArguments {
-    /// A subtitle file, such as talk.de.srt or de=final.vtt; can be repeated [default: the files
-    /// beside the video that are named after it]
+    /// Subtitle file; can be repeated [default: beside the video]
     #[arg(long, value_name = "[LANGUAGE=]FILE")]
     pub subtitles: Vec<SubtitlePath>,
     /// Ignore the subtitle files beside the video
