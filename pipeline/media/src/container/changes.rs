@@ -56,7 +56,8 @@ impl Cutter {
     }
 
     fn close(&mut self, end: u64) {
-        let ranges = self.header.take().into_iter().chain([self.start..end]).collect();
+        let mut ranges = Vec::from_iter(self.header.take());
+        ranges.push(self.start..end);
         self.sections.push(Section { ranges, ends_in_damage: false });
     }
 }
