@@ -1,7 +1,7 @@
 //! Tells a file that is neither video nor audio from one that is damaged.
 //!
 //! The content decides, but a damaged video can look like anything. So a file whose name promises
-//! video or audio is never judged here.
+//! video or audio is never classified here.
 
 use infer::MatcherType;
 
